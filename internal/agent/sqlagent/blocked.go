@@ -15,8 +15,9 @@ const blockedPatience = 250 * time.Millisecond
 
 var errKeyBlocked = fmt.Errorf("%w: another database session has locked a row that the branch needs", participant.ErrOverloaded)
 
-// blockedKeys has the keys whose rows another session has locked. One call waits for each in the database. Other calls
-// with that key soon fail and are retried, or they would take every connection and every call slot of the service.
+// blockedKeys tracks the keys whose rows another session has locked. For each such key, only one call waits in the
+// database. Other calls with that key soon fail and are retried. If they waited too, they would use up the service's
+// connections and call slots.
 type blockedKeys struct {
 	mu   sync.Mutex
 	keys map[string]*blockage
@@ -28,7 +29,8 @@ type blockage struct {
 	ended chan struct{}
 }
 
-// block marks the keys, unless one of them is blocked already. The caller must unblock a result that is not nil.
+// block records the keys as blocked. It does nothing and returns nil if one of them is blocked already. The caller must
+// pass any other result to unblock.
 func (b *blockedKeys) block(keys []string) *blockage {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -45,7 +47,7 @@ func (b *blockedKeys) block(keys []string) *blockage {
 	return blocked
 }
 
-// acquire is block, after waiting briefly for the keys.
+// acquire is like block, but waits briefly for keys that are blocked already.
 func (b *blockedKeys) acquire(ctx context.Context, keys []string) (*blockage, error) {
 	for {
 		if blocked := b.block(keys); blocked != nil {

@@ -51,33 +51,36 @@ type Catalog struct {
 	versions  atomic.Pointer[versions]
 	rederived atomic.Pointer[rederived] // see migrations.go
 	valid     prometheus.Gauge
-	unusable  atomic.Pointer[string] // why the file on disk cannot be loaded; nil if it can
-	unchecked atomic.Bool            // the current file is the first, and has not passed its check yet
+	unusable  atomic.Pointer[string] // why the file on disk cannot be loaded, or nil
+	unchecked atomic.Bool            // the file from startup is current, and has not passed its check yet
 
 	checkPrivileges CheckFunc                         // may be nil; see privileges.go
-	denied          atomic.Pointer[map[string]string] // the cause for each operation that has failed that check
+	denied          atomic.Pointer[map[string]string] // why each operation has failed checkPrivileges
 
 	service       string
 	quotedService json.RawMessage
 	incidents     incidents
-	holdsFull     atomic.Bool // as of the last count
+	holdsFull     atomic.Bool // the last count of holds reached --max-holds
 	heldTargets   sync.Map    // see deriver
 	mover         *holdMover
-	deriving      sync.Mutex // keeps the plan of mover from being that of a replaced file
+	deriving      sync.Mutex // keeps mover from planning with a file that has been replaced
 
-	noRehearsals bool        // the value of --no-rehearsals
-	onlyReserves bool        // every operation of the first file reserves, so the server may not allow prepared transactions
-	reserves     atomic.Bool // an operation of some file has reserved
+	noRehearsals bool // the value of --no-rehearsals
+	// onlyReserves is true if every operation of the first file reserves, and clients may not send SQL. The server then
+	// need not allow prepared transactions.
+	onlyReserves bool
+	reserves     atomic.Bool // some version of the file has had an operation that reserves
 	groupMetrics groupMetrics
 
 	requestSweep   func(context.Context) // has the coordinator read DisabledOperations and UnsafeOperations
 	fetchUnchanged func(context.Context) ([]string, error)
-	unchanged      sync.Map // by name, the operations of the first file that may run before it has settled
+	// unchanged has the names of the first file's operations that may run while the change to that file is pending.
+	unchanged sync.Map
 
 	// Only one goroutine at a time uses the following fields.
 	loaded, seen []byte // the text of the current file, and of the last poll
 	rejected     []byte // the last text that the coordinator rejected
-	rejection    error  // of that text
+	rejection    error  // why the coordinator rejected that text
 	lastError    string
 
 	stop     context.CancelFunc
@@ -106,8 +109,8 @@ func (s *Sessions) OpenCatalog(
 	return c, err
 }
 
-// Start checks the file against the database that holds branches, and watches it until Close. It fails for a
-// statement that the server rejects only if no branch is prepared; see check.go.
+// Start checks the file against the database, and watches the file until Close. A statement that the server rejects
+// makes Start fail, unless a branch is prepared; see check.go.
 func (c *Catalog) Start(ctx context.Context, branches participant.Resource) error {
 	if c == nil {
 		return nil
@@ -262,7 +265,7 @@ func (c *Catalog) reload(ctx context.Context, text []byte) error {
 	return nil
 }
 
-// applyOrRevert is apply, but returns to the earlier versions if the coordinator rejects the current file.
+// applyOrRevert calls apply, and restores the earlier versions if the coordinator rejects the current file.
 func (c *Catalog) applyOrRevert(ctx context.Context, before *versions) error {
 	err := c.apply(ctx)
 	if err != nil && ctx.Err() == nil { // otherwise the coordinator may have the new declarations
@@ -314,7 +317,7 @@ func (c *Catalog) Resolve(ctx context.Context, transaction string, payload []byt
 	switch in, err := c.invoke(ctx, name, fields, index); {
 	case err != nil:
 		return nil, err
-	case in.reserves(): // Reservations.Prepare has taken every branch that can run it
+	case in.reserves(): // Reservations.Prepare has handled every branch in which the operation may run
 		return nil, refuseMixed(name)
 	default:
 		in.args.identify(c.quotedService, transaction, index)
@@ -342,7 +345,7 @@ func (c *Catalog) invoke(ctx context.Context, name string, fields declare.Payloa
 		}
 	}
 	switch old := v.previous[name]; {
-	case v.settled, v.previous != nil && old == nil: // only the new declarations could have admitted it
+	case v.settled, v.previous != nil && old == nil: // only the new declarations can have admitted the call
 		return orVote(v.current.expand(name, fields))
 	case sameDeclaration(old, v.current[name]):
 		return orVote(v.previous.expand(name, fields))
@@ -351,7 +354,8 @@ func (c *Catalog) invoke(ctx context.Context, name string, fields declare.Payloa
 	case v.previous == nil && v.current[name] != nil && c.isUnchanged(ctx, name):
 		return orVote(v.current.expand(name, fields))
 	}
-	// apply learns late that the change has ended, and this transaction may have begun after that.
+	// Query the coordinator, because apply learns with a delay that the change is no longer pending. This transaction
+	// may have begun during that delay.
 	if op, err := v.previous.expand(name, fields); err == nil {
 		if pending, err := c.pending(ctx); err == nil && pending && c.versions.Load() == v {
 			return op, nil
@@ -360,8 +364,8 @@ func (c *Catalog) invoke(ctx context.Context, name string, fields declare.Payloa
 	return invocation{}, fmt.Errorf("%w: the agent is waiting for the coordinator to apply its declared operations", participant.ErrOverloaded)
 }
 
-// isUnchanged reports whether the change that was pending at the start leaves an operation as it is. A positive result
-// is final, because later transactions take the locks of this agent's file as long as it is registered.
+// isUnchanged reports whether the change that was pending when the agent started leaves an operation as it is. A positive
+// result is final, because later transactions take the locks of this agent's file as long as the file is registered.
 func (c *Catalog) isUnchanged(ctx context.Context, name string) bool {
 	if _, known := c.unchanged.Load(name); known {
 		return true
@@ -376,7 +380,7 @@ func (c *Catalog) isUnchanged(ctx context.Context, name string) bool {
 	return slices.Contains(names, name)
 }
 
-// modeNames omits the default.
+// modeNames has the names of the lock modes, except for the default mode, exclusive.
 var modeNames = map[wire.LockMode]string{wire.Shared: "shared", wire.Commute: "commute"}
 
 // Declare adds the operations of the latest file to a registration.

@@ -11,7 +11,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/evidence"
 )
 
-// digestBytes is enough to distinguish the few versions of one service, and short enough for a table.
+// digestBytes is long enough to tell the few versions of one service's file apart, and short enough to print in a table.
 const digestBytes = 4
 
 // Status returns what the coordinator shows about the file.
@@ -39,7 +39,7 @@ func (c *Catalog) Status() (status evidence.OperationsFile) {
 	return status
 }
 
-// digest covers what the operations do, but not the file's layout, comments or examples.
+// digest returns a hash of what the operations do. It ignores the file's layout, comments and examples.
 func (f operationsFile) digest() string {
 	effects := map[string][]any{}
 	for name, t := range f { // order does not matter: JSON sorts the keys

@@ -97,7 +97,8 @@ func (c *testCatalog) write(text string, polls int) {
 	}
 }
 
-// expect checks a payload's first statement and its arguments, or else "retry" or "no: " and the reason.
+// expect checks how a payload resolves. want is a prefix of the first statement with its arguments, or "retry", or "no:
+// " followed by the reason.
 func (c *testCatalog) expect(payload, want string) {
 	c.t.Helper()
 	var got string
@@ -190,7 +191,7 @@ operations:
 
 func TestReloadAppliesChangesOnceRegistered(t *testing.T) {
 	c := newTestCatalog(t, oldFile, false)
-	c.write(newFile, 1) // it may still be being written
+	c.write(newFile, 1) // one poll is not enough, because the file may be half written
 	c.expect(`{"op":"added"}`, "no: ")
 	c.onRegister = func() error {
 		if _, declared := c.Declare(participant.Registration{}).Operations["added"]; !declared {

@@ -10,8 +10,9 @@ import (
 	"github.com/assent-tx/assent/internal/text/yamlfile"
 )
 
-// Outside a block that begins with |, YAML joins lines, ends a value at " #" and replaces escapes. The result may be
-// valid and yet lack a condition. A change that cannot have been meant is an error, and one that may have been is a warning.
+// Outside a block that begins with |, YAML joins lines, ends a value at " #" and replaces escapes. The resulting
+// SQL may be valid and yet lack a condition. Such a change is an error if the author cannot have meant it, and
+// otherwise a warning.
 
 const useBlock = `write "sql: |" and the statement on the lines below`
 
@@ -22,14 +23,14 @@ var (
 	restOfStatement = regexp.MustCompile(
 		`^#\s*(?:\$\d+\s*;?\s*$|(?:\$?\d+\s+(?i:where|and|or)|\S+\s+(?:WHERE|AND|OR))\s+\S+\s*[=<>]|\$?\d+\)?\s*[=<>]+\s*\$?\d)`)
 	byteaLiteral = regexp.MustCompile(`^(?s:'.(?:[[:xdigit:]]{2})+')`)
-	// commentInBody matches a DO statement up to a comment in its body, which is a string to the statement.
+	// commentInBody matches a DO statement up to a comment in its body. The SQL scanner sees that body as a string.
 	commentInBody = regexp.MustCompile(`^\s*(?i:do)\s(?:[^']|'[^']*')*--[^\n]*$`)
 )
 
 // checkSQL reports where YAML has changed the meaning of a statement.
 func (p *parser) checkSQL(node *yaml.Node) error {
 	sql, changes := node.Value, p.source.Changes(node)
-	if len(changes) == 0 || len(sql) > maxStatementBytes { // checkLimits rejects the latter
+	if len(changes) == 0 || len(sql) > maxStatementBytes { // checkLimits rejects a statement that is too long
 		return nil
 	}
 	regions := p.dialect.regions(sql)
@@ -44,7 +45,8 @@ func (p *parser) checkSQL(node *yaml.Node) error {
 	return nil
 }
 
-// effect describes how a change may affect a statement, or returns "". certain is true if it cannot have been meant.
+// effect describes how a change may affect a statement, or returns "". certain is true if the author cannot have
+// meant the change.
 func (d Dialect) effect(c yamlfile.Change, sql string, in region) (cause string, certain bool) {
 	cut := fmt.Sprintf("YAML reads %.40q as a comment, and removes it from the statement", c.Text)
 	switch c.Kind {

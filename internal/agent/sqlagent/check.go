@@ -86,7 +86,7 @@ func (s *Sessions) CheckFile(
 	for _, name := range slices.Sorted(maps.Keys(file.operations)) {
 		t, earlier := file.operations[name], len(report.Problems)
 		checkStatement := check
-		if t.isDerived() { // deriving has run check
+		if t.isDerived() { // deriveForReport has already called check
 			checkStatement = checkDerived
 		}
 		for _, statement := range t.allStatements {
@@ -118,7 +118,8 @@ type fileCheck struct {
 	noRehearsals bool
 }
 
-// checkEffects adds to the report of an operation whose statements the server has accepted.
+// checkEffects checks an operation's rehearsals and example, and adds the results to the report. The server must have
+// accepted the operation's statements.
 func (c *fileCheck) checkEffects(ctx context.Context, name string, t *template, report *agent.OperationsReport) error {
 	looking, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
@@ -221,8 +222,8 @@ func (c *Catalog) Accepted() bool {
 	return !c.unchecked.Load()
 }
 
-// DisabledOperations returns the cause for each operation that has a statement which the server rejects, or that does
-// not fit the catalog.
+// DisabledOperations returns why each disabled operation is disabled: the server rejects one of its statements, it does
+// not fit the database's catalog, or it makes holds and the service has too many.
 func (c *Catalog) DisabledOperations() map[string]string {
 	if c == nil {
 		return nil

@@ -22,19 +22,19 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// An operation of declared changes depends on the database's catalog, so the parser leaves a placeholder for it. The
-// package change then writes the reservation that the user could have written, and the same parser reads that.
+// An operation of declared changes depends on the database's catalog, so the parser leaves a placeholder for it. Package
+// change later generates the YAML of a reservation that the user could have written, and the same parser reads that YAML.
 
-// SchemaFunc reads a table from the database's catalog. It returns nil if there is none. Like a CheckFunc, it must bound
-// its lock waits, and wrap ErrUnchecked in an error that says nothing about the table.
+// SchemaFunc reads a table from the database's catalog. It returns nil if the table does not exist. Like a CheckFunc,
+// it must bound its lock waits, and wrap ErrUnchecked in an error that says nothing about the table.
 type SchemaFunc func(ctx context.Context, name change.TableName) (*change.Table, error)
 
-// derivation is the origin of a template of declared changes.
+// derivation records the declared changes from which a template was derived, and the compiler's result.
 type derivation struct {
 	source *change.Operation
 	change.Derived
-	lacksFacts bool // it would use the tables of facts and incidents, if the agent could
-	// outdated is set while the template does not fit the catalog, or a better one has yet to take effect.
+	lacksFacts bool // the operation wants the tables of facts and incidents, but the agent cannot use them
+	// outdated is set while the template does not fit the catalog, or its replacement has yet to take effect.
 	outdated atomic.Bool
 }
 
@@ -97,7 +97,7 @@ func (f operationsFile) sources() (sources []*change.Operation) {
 	return sources
 }
 
-// handWritten returns the other operations.
+// handWritten returns the operations that do not consist of declared changes.
 func (f operationsFile) handWritten() operationsFile {
 	rest := maps.Clone(f)
 	maps.DeleteFunc(rest, func(_ string, t *template) bool { return t.isDerived() })
@@ -110,14 +110,14 @@ type deriver struct {
 	readTable SchemaFunc
 	check     CheckFunc
 	facts     FactTables
-	creates   bool // it may create the tables of facts and holds; false for --check
-	// heldTargets has each watched column on which it has ever seen a hold.
+	creates   bool // the deriver may create the tables of facts and holds; false for --check
+	// heldTargets has each column of change.File.WatchedTargets on which this process has ever seen a hold.
 	heldTargets *sync.Map
 	mover       *holdMover
 }
 
-// derive returns a copy of file with templates that fit the catalog. An operation that has a problem keeps its template,
-// and so does one that has not changed. A problem wraps ErrUnchecked if it may pass by itself.
+// derive returns a copy of file with templates that fit the catalog. An operation that has a problem keeps its
+// template, and so does one that has not changed. A problem wraps ErrUnchecked if it may be temporary.
 func (d deriver) derive(ctx context.Context, file operationsFile) (derived operationsFile, problems map[string]error) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
@@ -161,8 +161,9 @@ func (d deriver) derive(ctx context.Context, file operationsFile) (derived opera
 	return derived, problems
 }
 
-// compile uses the tables of facts if it can. It looks for them only if an operation wants them, so that other files
-// leave no trace in the database. After an error, the results of those operations are void.
+// compile compiles the file, using the tables of facts if they are usable. It looks for those tables only if an
+// operation wants them, so that other files leave no trace in the database. After an error, the caller must ignore the
+// results of the operations that want facts.
 func (d deriver) compile(ctx context.Context, in change.File) (results map[string]change.Derived, hasFacts bool, err error) {
 	results = change.Compile(in)
 	if !slices.ContainsFunc(in.Operations, func(op *change.Operation) bool { return results[op.Name].WantsFacts }) {
@@ -174,8 +175,8 @@ func (d deriver) compile(ctx context.Context, in change.File) (results map[strin
 	return results, in.HasFacts, err
 }
 
-// readTables reads the tables of the operations. If one cannot be read, it also leaves out those that may be the same
-// table under another name, because a lock mode depends on all changes of a table.
+// readTables reads the tables of the operations. If a table cannot be read, the result also omits the tables that may
+// be the same table under another name, because a lock mode depends on all changes of a table.
 func (d deriver) readTables(
 	ctx context.Context, operations []*change.Operation,
 ) (tables map[change.TableName]*change.Table, failure error) {
@@ -199,7 +200,7 @@ func (d deriver) readTables(
 	return tables, failure
 }
 
-// template parses what was derived, and has the server check its statements.
+// template parses the derived YAML, and has the server check its statements.
 func (d deriver) template(ctx context.Context, source *change.Operation, result change.Derived) (*template, error) {
 	file, _, err := (&parser{dialect: d.dialect, lenient: true, maxStatements: maxDerived}).parse([]byte(asFile(result.YAML)))
 	if err != nil {
@@ -219,7 +220,7 @@ func (d deriver) template(ctx context.Context, source *change.Operation, result 
 			return nil, err
 		}
 	}
-	if err = t.definition.seal(); err == nil && source.Example != nil { // the definition now has the usual rows
+	if err = t.definition.seal(); err == nil && source.Example != nil { // seal again, to include UsualRows
 		err = t.setExample(source.Name, source.Example)
 	}
 	return t, err
@@ -234,9 +235,11 @@ func asFile(entries string) string {
 	return text
 }
 
-// deriveAll is derive for a file that must have no mistake. It returns the first as its error.
+// deriveAll is like derive, but fails with the first problem of any operation.
 func (d deriver) deriveAll(ctx context.Context, file operationsFile) (operationsFile, error) {
-	d.mover = nil // holds must not follow a file that may be rejected, and stranded holds are no mistake of the file
+	// Holds must not be moved for a file that may yet be rejected, and stranded holds must not count as an
+	// error in the file.
+	d.mover = nil
 	derived, problems := d.derive(ctx, file)
 	for _, source := range file.sources() {
 		if err := problems[source.Name]; err != nil {
@@ -256,7 +259,7 @@ func (f operationsFile) checkLimits() error {
 	return err
 }
 
-// deriveForReport is derive for --check. It adds the problems and what was derived to the report.
+// deriveForReport calls derive for --check. It adds the problems and the derived YAML to the report.
 func (d deriver) deriveForReport(ctx context.Context, file operationsFile, report *agent.OperationsReport) (operationsFile, error) {
 	derived, problems := d.derive(ctx, file)
 	entries := ""

@@ -14,7 +14,7 @@ const (
 	MySQL
 )
 
-// ofChanges returns the dialect that scans and writes SQL.
+// ofChanges returns the corresponding dialect of package change, which scans and writes SQL.
 func (d Dialect) ofChanges() change.Dialect {
 	if d == MySQL {
 		return change.MySQL

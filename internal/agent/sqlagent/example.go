@@ -48,16 +48,17 @@ func (t *template) setExample(name string, node *yaml.Node) error {
 // ExampleRunner runs examples in local transactions, which it always rolls back.
 type ExampleRunner struct {
 	DB *sql.DB
-	// Run leaves deferred constraints unchecked, because they may need the other operations of a branch.
+	// Run executes the statements of op in tx. It leaves deferred constraints unchecked, because they may need the
+	// other operations of a branch.
 	Run       func(ctx context.Context, tx *sql.Tx, op *Operation) error
 	Configure string // the statement that bounds a transaction's lock waits
-	// Reset returns the statement that restores the role and the settings that a new transaction has now. It is nil if
-	// nothing can change them.
+	// Reset returns a statement that restores the current role and settings of tx, a new transaction. Reset is nil if
+	// no statement can change the role or the settings.
 	Reset   func(ctx context.Context, tx *sql.Tx) (string, error)
 	Columns ColumnsFunc
 }
 
-// examplePhase is the work under one key of an operation.
+// examplePhase is one list of an operation's statements, with its key in the file, such as "reserve".
 type examplePhase struct {
 	key        string
 	statements []templateStatement
@@ -79,7 +80,7 @@ func (r ExampleRunner) run(ctx context.Context, e *example, phases ...examplePha
 	return r.transact(ctx, sql.LevelReadCommitted, func(ctx context.Context, tx *sql.Tx) error { return r.runPhases(ctx, tx, e, phases...) })
 }
 
-// transact calls f with a local transaction, and rolls that back.
+// transact calls f with a local transaction, and then rolls the transaction back.
 func (r ExampleRunner) transact(ctx context.Context, isolation sql.IsolationLevel, f func(context.Context, *sql.Tx) error) error {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()

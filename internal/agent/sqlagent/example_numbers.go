@@ -18,8 +18,8 @@ type Column struct {
 	IsKey               bool
 }
 
-// ColumnsFunc returns the readable columns of the tables that tx has written. named has those that its statements name,
-// and indirect is set if it may have written others.
+// ColumnsFunc returns the readable columns of the tables that tx has written. named has the tables that the statements
+// of tx name. indirect is true if tx may also have written other tables.
 type ColumnsFunc func(ctx context.Context, tx *sql.Tx, named []Table, indirect bool) ([]Column, error)
 
 // numberTable is a table whose numbers are compared.
@@ -28,7 +28,7 @@ type numberTable struct {
 	keys, numbers []string
 }
 
-// cell is a column of one row. All rows of a table without a primary key have the same, empty row.
+// cell identifies one column of one row. The field row is empty for all rows of a table without a primary key.
 type cell struct{ row, column string }
 
 // numbers is the contents of a numberTable.
@@ -37,8 +37,9 @@ type numbers struct {
 	cells map[cell][]string
 }
 
-// compareNumbers runs the example's reserve and cancel, and describes a number that they have changed, or returns "". It
-// considers only the rows that existed before, because a cancel may well mark a new row or add another.
+// compareNumbers runs the example's reserve and cancel, and describes a number that they have changed, or returns "".
+// It considers only the rows that existed before, because a cancel may well flag a new row instead of deleting it, or
+// insert another row.
 func (c *fileCheck) compareNumbers(ctx context.Context, e *example) (difference string, err error) {
 	named, indirect, err := c.tablesOf(ctx, slices.Concat(e.statements, e.definition.Cancel))
 	if err != nil {
@@ -102,7 +103,8 @@ func (c *fileCheck) compareWithSavepoint(ctx context.Context, tx *sql.Tx, e *exa
 	return "", nil
 }
 
-// numberTables groups columns by their tables. It leaves out the exempt ones, and the tables that have no others.
+// numberTables groups columns by their tables. It leaves out the exempt columns, and the tables that are left
+// without a number column.
 func numberTables(columns []Column, exempt []string) (tables []numberTable) {
 	for _, c := range columns {
 		i := slices.IndexFunc(tables, func(t numberTable) bool { return t.schema == c.Schema && t.name == c.Table })
@@ -164,7 +166,7 @@ func numberText(value sql.NullString) string {
 	return value.String
 }
 
-// difference describes the first number of before that after lacks, or returns "".
+// difference describes the first number that is in before but missing from after, or returns "".
 func (t numberTable) difference(before, after numbers) string {
 	var changed []string
 	for at, found := range before.cells {

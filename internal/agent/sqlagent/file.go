@@ -16,7 +16,8 @@ import (
 // maxFileBytes limits the size of an operations file.
 const maxFileBytes = 1 << 20
 
-// operationsFile is the contents of --operations, by the name of each operation. Only template.disabled and template.checks change.
+// operationsFile has the operations of the --operations file, by name. The templates are read-only, except for state
+// with its own synchronization, such as template.disabled and template.checks.
 type operationsFile map[string]*template
 
 // template is a declared operation.
@@ -25,15 +26,15 @@ type template struct {
 	params        []param
 	statements    []templateStatement    // what the prepare runs: statements or reserve
 	definition    *definition            // nil unless the operation reserves
-	allStatements []templateStatement    // statements, and then those of definition
+	allStatements []templateStatement    // the field statements, followed by the confirm and the cancel
 	disabled      atomic.Pointer[string] // why the server rejects one of the statements; nil if it does not
 
 	deriveLocks func(declare.Payload) ([]wire.DeclaredLock, error) // nil unless the operation reserves
 	example     *example                                           // may be nil
 	risk        string                                             // the first warning about a mistake that can lose data, or empty
 
-	handWritten bool     // it has a reserve, confirm or cancel from the file, to which the fields below apply
-	rehearse    *bool    // nil unless the file says
+	handWritten bool     // the file has its reserve, confirm or cancel; only then do rehearse and mayDiffer apply
+	rehearse    *bool    // nil unless the file sets rehearse
 	mayDiffer   []string // the columns that a cancel need not restore
 	checks      checkCache
 
@@ -56,10 +57,10 @@ type templateStatement struct {
 	implied           bool     // likewise
 }
 
-// arguments has what the database gets for each parameter.
+// arguments maps each parameter to the value that is sent to the database.
 type arguments map[string]json.RawMessage
 
-// bind returns the statements with their arguments. A missing one is null.
+// bind returns the statements with their arguments. A missing argument is null.
 func (a arguments) bind(statements []templateStatement) *Operation {
 	op := &Operation{Statements: make([]Statement, len(statements))}
 	for i, s := range statements {
@@ -82,9 +83,9 @@ func (a arguments) bind(statements []templateStatement) *Operation {
 type invocation struct {
 	*template
 	args   arguments
-	locks  []wire.DeclaredLock // in every spelling; only of an operation that reserves
+	locks  []wire.DeclaredLock // every spelling of the keys; set only if the operation reserves
 	policy rehearsalPolicy
-	// effects are those of the confirm. They are set only if a CHECK requires a rehearsal of the branch.
+	// effects describes each statement of the confirm. It is set only if a CHECK requires a rehearsal of the branch.
 	effects []confirmEffects
 }
 
@@ -157,7 +158,8 @@ func (f operationsFile) expand(name string, payload declare.Payload) (invocation
 	return invocation{template: t, args: values, locks: locks}, err
 }
 
-// sameDeclaration reports whether the coordinator derives the same locks for both. nil equals nothing.
+// sameDeclaration reports whether the coordinator derives the same locks for both templates. It returns false
+// if either is nil.
 func sameDeclaration(a, b *template) bool {
 	return a != nil && b != nil && maps.Equal(a.Params, b.Params) && slices.Equal(a.Locks, b.Locks)
 }

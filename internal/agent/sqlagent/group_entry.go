@@ -8,11 +8,12 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// Most calls enter the queue of the groups directly, without the goroutine and the timers of participant.Carry. Those of
-// a batch enter together, and their group responds to them. A call takes the ordinary way if it would have to wait for
-// anything but its group, or if that does not commit it.
+// Most calls enter the queue of the groups directly, without the goroutine and the timers of participant.Carry. The
+// calls of a batch enter together, and their group responds to them. A call falls back to the ordinary path through
+// Carry if it would have to wait for anything but its group, or if its group does not commit it.
 
-// maxDirectQueue bounds the single calls that stay queued after their callers have left. Carry has its own bound.
+// maxDirectQueue is the queue length at which single calls stop entering the queue directly. It is needed because such
+// calls stay queued after their callers have given up. Carry has its own limit.
 const maxDirectQueue = 4 * maxGroupCalls
 
 // Batched is a prepare or a decision from a batch.
@@ -42,8 +43,8 @@ func (r *Reservations) ServeBatch(ctx context.Context, calls []Batched) {
 	}
 }
 
-// runDirectly runs a single call in a group, or else calls ordinary. m may be nil. If it returns no error, and has not
-// called ordinary, m is done.
+// runDirectly runs a single call in a group, or else calls ordinary. m may be nil. If runDirectly returns nil without
+// having called ordinary, a group has committed m.
 func (r *Reservations) runDirectly(ctx context.Context, m *member, ordinary func(context.Context) error) (err error) {
 	if m == nil || ctx.Value(groupExitKey{}) != nil || ctx.Err() != nil || r.groups.queue.length() >= maxDirectQueue {
 		return ordinary(ctx)
@@ -63,7 +64,7 @@ func (r *Reservations) runDirectly(ctx context.Context, m *member, ordinary func
 	case <-ctx.Done():
 		go func() {
 			<-left
-			r.afterGroup(ctx, m, func(context.Context) {}) // the call's next attempt continues
+			r.afterGroup(ctx, m, func(context.Context) {}) // the call's next attempt will do the work
 		}()
 		return ctx.Err()
 	}
@@ -92,7 +93,8 @@ func (r *Reservations) memberFor(ctx context.Context, c *participant.Call) *memb
 // noWaitKey marks a context in which the catalog must not call the coordinator or the database.
 type noWaitKey struct{}
 
-// takeTurn takes the turn of m's branch, if m can be queued at once. m may be nil. Call release when it leaves its group.
+// takeTurn makes m the one call of its branch that may run, provided that m can be queued at once. m may be nil. The
+// caller must call release when m leaves its group.
 func (r *Reservations) takeTurn(m *member) (release func(), taken bool) {
 	if m == nil || m.plan.bytes() > maxMemberBytes || m.isSlow() {
 		return nil, false
@@ -104,7 +106,7 @@ func (r *Reservations) takeTurn(m *member) (release func(), taken bool) {
 	if !taken {
 		return nil, false
 	}
-	// Only the holder of the turn knows whether the branch is open.
+	// Check only now whether the branch is in r.open. Before this call had the turn, another call could have changed that.
 	if _, open := r.open.get(m.call); open == m.prepares() {
 		endTurn()
 		return nil, false
@@ -135,12 +137,13 @@ func (r *Reservations) afterGroup(ctx context.Context, m *member, ordinary func(
 type groupExit struct {
 	postponed bool
 	heldUp    bool
-	blockedOn atomic.Pointer[blockage] // the goroutine that takes it must unblock it
+	blockedOn atomic.Pointer[blockage] // whichever goroutine swaps the blockage out must unblock it
 }
 
 type groupExitKey struct{}
 
-// resume reports whether the call has left a group in order to run alone.
+// resume restores the state with which the call has left an earlier group, if any. It reports whether the call
+// must now run alone.
 func (m *member) resume(ctx context.Context) bool {
 	exit, left := ctx.Value(groupExitKey{}).(*groupExit)
 	if left {

@@ -11,14 +11,15 @@ import (
 	"github.com/assent-tx/assent/internal/agent/sqlagent/change"
 )
 
-// The takes and gives of a group's calls are merged into one statement for each kind. That statement can only accept.
-// If it skips a row, the request is undone, and the calls of that row run their own statements, which find the refusal.
+// The takes and gives of a group's calls are merged into one statement for each kind. A merged statement can accept
+// calls, but never refuses one. If it skips a row, the request is undone. The calls on that row then run their own
+// statements, which find the reason for the refusal.
 
 // The stages of a request. The result is as if the decisions had run first, and then each prepare.
 const (
 	decidingStage = iota
 	reservingStage
-	onePhaseStage // the confirms of prepares
+	onePhaseStage // the confirms of one-phase prepares
 )
 
 // part is what one change of a call adds to a merged statement.
@@ -29,7 +30,7 @@ type part struct {
 	in        *invocation
 }
 
-// split returns the parts of the call's work, and whether they are all of it.
+// split breaks the call's work into parts for merged statements. complete is false if some of the work cannot be merged.
 func (m *member) split() (parts []part, complete bool) {
 	for _, step := range m.Steps {
 		if step.Control || step.rehearsed || step.NeedsRows {
@@ -74,7 +75,7 @@ type MergedRow struct {
 	Key   []json.RawMessage
 	id    string
 	parts []part
-	work  []*Work // of each part
+	work  []*Work // work[i] is the call that parts[i] belongs to
 }
 
 // Merge returns the statements that replace as much of the work as possible, and the work that must follow them.
@@ -111,7 +112,8 @@ func Merge(work []*Work) (merged []*Merged, rest []*Work) {
 	return merged, rest
 }
 
-// row returns the part's row. Two spellings of a key make two rows, of which a write finds only one, so it skips the other.
+// row returns the part's row. Two spellings of one key become two MergedRows. A merged write matches only one of them,
+// and skips the other.
 func (p part) row() *MergedRow {
 	row := &MergedRow{Key: make([]json.RawMessage, len(p.mergeable.Key))}
 	for i, name := range p.mergeable.Key {
@@ -135,7 +137,7 @@ func (r *MergedRow) Amount() json.RawMessage {
 	}
 	var total, amount big.Rat
 	for _, p := range r.parts {
-		amount.SetString(p.amount()) // its parameter has admitted it
+		amount.SetString(p.amount()) // the amount has already been validated
 		total.Add(&total, &amount)
 	}
 	places, _ := total.FloatPrec()
@@ -144,8 +146,8 @@ func (r *MergedRow) Amount() json.RawMessage {
 
 var errSkipped = errors.New("a merged statement has skipped a row")
 
-// Skipped marks the calls whose rows are not among the positions that the statement has accepted, and returns the
-// error for Try.
+// Skipped flags the calls whose rows the statement has skipped, and returns the error for Try. accepted has the
+// positions of the other rows, counted from 1.
 func (s *Merged) Skipped(accepted []int) error {
 	for i, row := range s.Rows {
 		if slices.Contains(accepted, i+1) {

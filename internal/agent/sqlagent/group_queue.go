@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// idleYields is how often in a row a group yields without getting another call, before it starts.
+	// idleYields limits how often in a row take yields the processor without getting another call. The group then starts.
 	idleYields = 2
 	// maxGroupRehearsals leaves half of a group's savepoints for repeating calls after a failure.
 	maxGroupRehearsals = maxSavepoints/2 - 1
@@ -63,7 +63,8 @@ func (q *groupQueue) take(ctx context.Context) []*member {
 			n, yields = now, -1
 		}
 	}
-	// The database is stuck or overloaded. Alone, a call at least has a deadline.
+	// If calls have been queued for this long, the database is stuck or overloaded. Let them run alone, where each call
+	// at least has a deadline.
 	leaveAll(q.takeWhile(func(m *member) bool { return time.Since(m.queuedAt) > groupTimeout }))
 	calls, rehearsals, statements := 0, 0, 0
 	return q.takeWhile(func(m *member) bool {
@@ -94,7 +95,7 @@ func (q *groupQueue) takeWhile(fits func(*member) bool) []*member {
 	return taken
 }
 
-// close lets all members leave, now and later.
+// close makes all queued members leave. Members that are added later leave at once.
 func (q *groupQueue) close() {
 	q.mu.Lock()
 	members := q.waiting

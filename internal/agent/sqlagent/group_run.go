@@ -107,7 +107,7 @@ func request(script groupScript, members []*member, merge bool) (rows []agentlin
 func (r *groupRun) ready(candidates []*member) []*member {
 	members := make([]*member, 0, len(candidates))
 	for _, m := range candidates {
-		if m.blockedOn != nil { // from before the transaction started over
+		if m.blockedOn != nil { // the call was found to be blocked before the transaction started over
 			continue
 		}
 		m.postponed = r.blocked.find(m.keys) != nil || m.isSlow()
@@ -151,7 +151,7 @@ func (r *groupRun) lock(ctx context.Context, tx GroupTx, candidates []*member) (
 // tryAll runs members in order, in as few requests as it can. runs is the most times that any one member may run.
 func (r *groupRun) tryAll(ctx context.Context, tx GroupTx, members []*member, runs int) error {
 	for len(members) > 0 {
-		n := min(len(members), 1<<(runs-1)) // so that a call has its last run to itself
+		n := min(len(members), 1<<(runs-1)) // so that each call runs by itself in its last run
 		// After a streak of refusals, as when an item is sold out, trying several prepares together would be wasted.
 		// Prepares are tried one at a time until one of them votes yes.
 		if next := slices.IndexFunc(members[:n], (*member).prepares); r.refusals >= refusalStreak && next >= 0 {
@@ -201,7 +201,8 @@ func (r *groupRun) try(ctx context.Context, tx GroupTx, candidates []*member, ru
 		return nil
 	}
 	r.savepoints += savepoints
-	rows, work := request(r.script, members, len(members) > 1) // only its own statements can refuse a call
+	// A single call is not merged, because only a call's own statements can refuse it.
+	rows, work := request(r.script, members, len(members) > 1)
 	err := tx.Try(ctx, rows, work)
 	if err == nil {
 		for _, m := range members {
@@ -251,7 +252,7 @@ func (m *member) keysOf(err error) (keys []string) {
 		return p.in.keys(p.mergeable.Key)
 	}
 	var at *StatementError
-	if !errors.As(err, &at) { // it waited for its outcome row
+	if !errors.As(err, &at) { // the call waited for its outcome row
 		return nil
 	}
 	for _, step := range m.Steps {

@@ -19,11 +19,11 @@ type fakeGroup struct {
 	agentlink.Group[participant.Call, participant.Vote]
 	err      error
 	rehearse bool // each call has a rehearsal
-	marks    bool // it can tell which call has failed
+	marks    bool // Try sets Failed on the call that has failed
 	failing  map[*Work]bool
 	runs     map[*Work]int
 	kept     []*Work
-	sets     int // savepoints, of the current group
+	sets     int // the number of savepoints that the current group has set
 	requests int
 }
 
@@ -153,7 +153,7 @@ func TestGroupBoundsRunsAndSavepoints(t *testing.T) {
 	}
 }
 
-// A group of large carts would keep its rows for seconds, and seem blocked to the engine.
+// A group of large carts would keep its rows locked for seconds, and seem blocked to the engine.
 func TestGroupBoundsItsStatements(t *testing.T) {
 	for statements, want := range map[int]int{1: 60, 10: 60, 90: 6, 1000: 1} {
 		queue := newGroupQueue()

@@ -13,8 +13,8 @@ type lockedRow struct {
 	key   string
 }
 
-// splitUpgrades separates the members that would update a row which an earlier member has share-locked through a foreign key.
-// Those need another transaction; see change/row_locks.go. The first member always stays.
+// splitUpgrades separates the members that would update a row which an earlier member has share-locked through a foreign
+// key. The members in later need another transaction; see change/row_locks.go. The first member is always in now.
 func splitUpgrades(members []*member) (now, later []*member) {
 	shared := map[lockedRow]bool{}
 	for _, m := range members {
@@ -37,7 +37,8 @@ func splitUpgrades(members []*member) (now, later []*member) {
 	return now, later
 }
 
-// rows returns some rows of the footprints of the call's steps. That includes rehearsals, because their locks last.
+// rows collects rows from the footprints of the call's steps. Its argument selects the rows of one footprint. Rehearsed
+// steps count too, because their locks outlast the rehearsal.
 func (m *member) rows(of func(change.Footprint) []change.Row) (rows []lockedRow) {
 	for _, step := range m.Steps {
 		if !step.Declared {

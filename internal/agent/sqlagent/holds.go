@@ -12,12 +12,14 @@ import (
 	"github.com/assent-tx/assent/internal/agent/sqlagent/change"
 )
 
-// The operations of holds are derived like any other; see change/hold.go. Unlike facts, they cannot do without their table.
+// The operations on holds are derived like any other operation; see change/hold.go. They cannot run without the table
+// of holds, whereas the table of facts is optional.
 
 // HoldTable gives access to the table of holds.
 type HoldTable struct {
 	DB *sql.DB
-	// State looks the table up. If create is set, it first tries to create it. An error means that it could not find out.
+	// State looks the table up. If create is set, State first tries to create the table. An error means that the
+	// table's state is unknown.
 	State func(ctx context.Context, create bool) (TableState, error)
 	// Begin starts a local transaction at read committed. Its lock waits are short, and the server ends it if the agent freezes.
 	Begin func(ctx context.Context) (*sql.Tx, error)
@@ -43,7 +45,8 @@ var holdsAdvice = map[Dialect]string{
 	MySQL:      "grant the agent CREATE, SELECT, INSERT, UPDATE and DELETE on it",
 }
 
-// addVariants adds the operations that the key hold gives to those of a file. names has the key of each of those.
+// addVariants adds the variants .hold, .keep and .release of each operation that has the key hold. names maps each
+// operation that is written in the file to its YAML key.
 func (f operationsFile) addVariants(names map[string]*yaml.Node) error {
 	for _, source := range f.sources() {
 		for _, variant := range source.Variants() {
@@ -61,7 +64,8 @@ func (s templateStatement) usesHolds(dialect Dialect) bool {
 	return strings.Contains(s.SQL, dialect.ofChanges().HoldTable())
 }
 
-// mayHold is also true for a file into which what was derived has been pasted.
+// mayHold reports whether a statement of the file uses the table of holds. That includes derived SQL that a user has
+// pasted into the file.
 func (f operationsFile) mayHold(dialect Dialect) bool {
 	for _, t := range f {
 		if slices.ContainsFunc(t.allStatements, func(s templateStatement) bool { return s.usesHolds(dialect) }) {
@@ -75,8 +79,8 @@ func hasVariants(operations []*change.Operation) bool {
 	return slices.ContainsFunc(operations, (*change.Operation).IsVariant)
 }
 
-// findHolds sets what the compiler must know about holds. It creates their table only for a file that makes some, and
-// looks for it only if that, a claim or a free needs it.
+// findHolds sets what the compiler must know about holds. It creates the table of holds only if the file makes holds.
+// It looks for that table only if the file makes holds, or has a claim, a free or renames.
 func (d deriver) findHolds(ctx context.Context, in *change.File) (TableState, error) {
 	watched, makesHolds := in.WatchedTargets(), hasVariants(in.Operations)
 	if !makesHolds && len(watched) == 0 && in.Renames() == nil {
@@ -92,7 +96,8 @@ func (d deriver) findHolds(ctx context.Context, in *change.File) (TableState, er
 	}
 	d.mover.plan(ctx, d, *in)
 	for _, target := range watched {
-		// A column stays held, or its claims would be derived again whenever its last hold ends.
+		// Once a column has had a hold, it counts as held for good. Otherwise its claims would be derived again
+		// whenever its last hold ended.
 		_, held := d.heldTargets.Load(target)
 		held = held || slices.ContainsFunc(d.mover.latest(), func(g misplacedHolds) bool { return g.move != nil && g.move.to.Target == target })
 		if dialect := d.dialect.ofChanges(); !held {
@@ -109,8 +114,9 @@ func (d deriver) findHolds(ctx context.Context, in *change.File) (TableState, er
 	return state, nil
 }
 
-// find is State, but also notices that the table is lost, as after pg_dump -n public. An empty one must not hide that,
-// because what was held would never be returned. The stored statements of operations show that there have been holds.
+// find is like State, but also detects that the table has been lost, as after pg_dump -n public. The agent must not
+// hide the loss by creating an empty table, because the held amounts would never be returned. The stored statements of
+// operations show whether the database has had holds.
 func (t HoldTable) find(ctx context.Context, dialect Dialect) (TableState, error) {
 	state, err := t.State(ctx, false)
 	if state != TableCreatable || t.mayRecreate {
@@ -119,7 +125,8 @@ func (t HoldTable) find(ctx context.Context, dialect Dialect) (TableState, error
 	var used bool
 	storesHold := "'%" + dialect.ofChanges().HoldTable() + " SET %recipe = %'" // a plain claim also names the table
 	query := "SELECT EXISTS (SELECT 1 FROM assent_outcome WHERE txn LIKE 'op:%' AND operations LIKE " + storesHold + ")"
-	if err := t.DB.QueryRowContext(ctx, query).Scan(&used); err != nil && t.IsTransient(err) { // a new database lacks that table too
+	if err := t.DB.QueryRowContext(ctx, query).Scan(&used); err != nil && t.IsTransient(err) {
+		// Other errors are ignored, because a new database lacks assent_outcome too.
 		return TableUnusable, err
 	}
 	if used {

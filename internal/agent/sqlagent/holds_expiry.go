@@ -24,12 +24,12 @@ const (
 	expiryInterval = 500 * time.Millisecond
 	// maxExpiryBackoff is the longest pause after a failure, in intervals.
 	maxExpiryBackoff = 8
-	// dormantInterval is how often an agent without holds looks for those of an instance that has another file.
+	// dormantInterval is how often an agent without holds looks for holds that an instance with another file has made.
 	dormantInterval = time.Minute
 	// The pause after a count of the holds lasts at least countEvery intervals, and countPause times as long as the count.
 	countEvery = 4
 	countPause = 50
-	// overdueAfter is when a hold is reported although no attempt to return it has failed.
+	// overdueAfter is how long after its expiry a hold is reported as overdue, even if no attempt to return it has failed.
 	overdueAfter     = time.Minute
 	maxListedTargets = 100
 	expiryTimeout    = 10 * time.Second // of one step
@@ -60,11 +60,11 @@ type Expiry struct {
 	// Only run uses the following fields.
 	count     int
 	nextCount time.Time
-	nextCheck time.Time                   // of the counters
-	unchecked string                      // the condition for the rows after the previous check; empty for all rows
-	warnedAt  time.Time                   // about a failed check
-	waits     int                         // for single rows
-	returners map[string]*change.Returner // by recipe; each count forgets them, so that a migration takes effect
+	nextCheck time.Time                   // when to compare counters with their holds again
+	unchecked string                      // SQL condition for the rows that are yet to be checked; empty for all
+	warnedAt  time.Time                   // when a failed check was last logged
+	waits     int                         // how often a pass has waited for a single row
+	returners map[string]*change.Returner // by recipe; cleared at each count, so that migrations take effect
 
 	stop    context.CancelFunc
 	running sync.WaitGroup
@@ -73,7 +73,8 @@ type Expiry struct {
 // holdProblems describes, by column, the holds that an agent reports.
 type holdProblems struct{ overdue, rowless map[string]string }
 
-// StartExpiry runs an Expiry until its Close. link must have its SDK. It returns nil for an agent that only ends branches.
+// StartExpiry starts an Expiry, which runs until it is closed. link.SDK must be set. StartExpiry returns nil for an
+// agent that only ends branches.
 func (s *Sessions) StartExpiry(
 	env *agent.Environment, dialect Dialect, link *Link, catalog *Catalog, table HoldTable, readTable SchemaFunc,
 ) (*Expiry, error) {
@@ -173,7 +174,7 @@ func (e *Expiry) look(ctx context.Context) error {
 	return e.countHolds(ctx)
 }
 
-// countIfDue is countHolds at a pace that keeps its cost low.
+// countIfDue calls countHolds, but seldom enough to keep the cost of counting low.
 func (e *Expiry) countIfDue(ctx context.Context) error {
 	began := time.Now()
 	if began.Before(e.nextCount) {
@@ -187,7 +188,7 @@ func (e *Expiry) countIfDue(ctx context.Context) error {
 	return err
 }
 
-// afterPause returns when to repeat periodic work that has taken some time.
+// afterPause returns when to repeat periodic work. The pause grows with took, the duration of the last run.
 func afterPause(least, took time.Duration) time.Time {
 	return time.Now().Add(min(max(least, countPause*took), dormantInterval))
 }
@@ -206,7 +207,7 @@ func (e *Expiry) countHolds(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for _, s := range e.mover.stranded() { // before they expire
+	for _, s := range e.mover.stranded() { // report stranded holds even before they expire
 		listed[s.Target] = s.String()
 	}
 	rowless, err := e.readRowless(ctx)
@@ -221,7 +222,8 @@ func (e *Expiry) countHolds(ctx context.Context) error {
 	return nil
 }
 
-// readOverdue also lists the holds that another service has left, because that may have been renamed.
+// readOverdue describes the overdue holds of each column. It includes the holds that another service has left behind,
+// because that service may have been renamed.
 func (e *Expiry) readOverdue(ctx context.Context) (listed map[string]string, total int, err error) {
 	late := e.dialect.HoldTime(-overdueAfter)
 	query := fmt.Sprintf(`SELECT target, count(*), max(failure), max(used_by), max(CASE WHEN NOT (%[2]s) THEN service END) FROM %[1]s

@@ -33,12 +33,12 @@ type holdMover struct {
 	nextPlan time.Time
 }
 
-// misplacedHolds is holds of one target and recipe that a migration has left behind.
+// misplacedHolds is a set of holds, with one target and recipe, that a migration has left behind.
 type misplacedHolds struct {
 	change.StoredHolds
 	count    int
 	move     *groupMove            // nil if the agent cannot tell where they belong
-	stranded *change.StrandedError // set in that case, and if their previous move has failed
+	stranded *change.StrandedError // set if move is nil, or if the previous move has failed
 }
 
 func (g misplacedHolds) String() string {
@@ -73,7 +73,7 @@ func (m *holdMover) endangering(in *change.File, op *change.Operation) error {
 	return nil
 }
 
-// checkReturn returns an error if the holds of a recipe would return to a row or column that they may not stand for.
+// checkReturn returns an error if expiry might give the holds of a recipe back to the wrong row or column.
 func (m *holdMover) checkReturn(recipe string) error {
 	for _, g := range m.latest() {
 		switch {
@@ -87,14 +87,16 @@ func (m *holdMover) checkReturn(recipe string) error {
 	return nil
 }
 
-// forget is for a file that has nothing to do with holds. Expiry then reports stranded holds once they are due.
+// forget clears the plan. It is called for a file that has nothing to do with holds. Expiry then reports stranded holds
+// once they are due.
 func (m *holdMover) forget() {
 	if m != nil {
 		m.misplaced.Store(new([]misplacedHolds))
 	}
 }
 
-// report adds the stranded holds to the result of --check. Those that resemble nothing in the file may be another service's.
+// report adds the stranded holds to the result of --check. Holds that match no operation of the file get only a note,
+// because they may belong to another service.
 func (m *holdMover) report(report *agent.OperationsReport) {
 	for _, g := range m.stranded() {
 		if !slices.ContainsFunc(m.input.Operations, func(op *change.Operation) bool { return m.input.Concerns(op, g.stranded) }) {
@@ -153,7 +155,7 @@ func (m *holdMover) planGroup(ctx context.Context, d deriver, g misplacedHolds) 
 		calls: semaphore.NewWeighted(maxMovingCalls), remaining: "TRUE",
 	}
 	switch {
-	case earlier.isMoving(): // isNeeded could overlook the rest
+	case earlier.isMoving(): // continue the move, because isNeeded could overlook the remaining holds
 	case earlier.hasFailed():
 		g.stranded = to.Unfinished(earlier.move.failure)
 	case to.IsTentative && !g.move.isNeeded(ctx):
@@ -164,7 +166,8 @@ func (m *holdMover) planGroup(ctx context.Context, d deriver, g misplacedHolds) 
 	return g
 }
 
-// readGroups includes the holds that are in use, although those cannot move yet.
+// readGroups counts the stored holds by target and recipe. It includes the holds that are in use, although they
+// cannot move yet.
 func (m *holdMover) readGroups(ctx context.Context, d deriver) (groups []misplacedHolds, err error) {
 	dialect := d.dialect.ofChanges()
 	query := "SELECT target, recipe, count(*) FROM " + dialect.HoldTable() + " WHERE recipe IS NOT NULL"

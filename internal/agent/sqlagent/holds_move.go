@@ -17,8 +17,9 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// Holds are moved in the background, in pages that each have all holds of some names. Only holds of one name can collide, as when
-// the key [1, 2] becomes [2, 1] in a cart that has both rows. A page is one local transaction, which locks only the holds that it moves.
+// Holds are moved in the background, in pages. Holds with the same name are always in the same page, because only such
+// holds can collide, as when the key [1, 2] becomes [2, 1] in a cart that has both rows. A page is one local
+// transaction, which locks only the holds that it moves.
 //
 // Operations cannot see a hold until it has moved. So a call that names a hold first moves that hold. A claim or free depends on
 // all holds of its row, and is retried until the move has ended. Expiry waits too; see checkReturn.
@@ -28,7 +29,8 @@ const maxMovingCalls = 4
 
 var errMoving = fmt.Errorf("%w: the agent is moving the column's holds after a migration", participant.ErrOverloaded)
 
-// movingPrefix precedes the kind of a hold between the two updates of its page, so that holds can exchange their keys.
+// movingPrefix is put before a hold's kind by the first of a page's two updates, and removed by the second. Two holds
+// can then swap their row keys without violating the primary key.
 const movingPrefix = "~"
 
 // groupMove applies a Move to the holds of one service.
@@ -40,7 +42,8 @@ type groupMove struct {
 	to      *change.Move
 	calls   *semaphore.Weighted
 	moved   atomic.Int64
-	// isRepeat means that the same move has ended before, and left holds behind. Those can stay for a day, so no call waits for them.
+	// isRepeat means that the same move has ended before, and left holds behind. Those holds can stay for a day, so no
+	// call waits for them.
 	isRepeat bool
 
 	// Only holdMover.run writes the following fields.
@@ -74,7 +77,7 @@ func (m *holdMover) run(ctx context.Context) {
 			case err == nil && len(names) == pageHolds:
 				g.move.remaining = "name < " + names[len(names)-1]
 				m.wake()
-			case errors.Is(err, errRowsSkipped): // a call or another instance was first
+			case errors.Is(err, errRowsSkipped): // a call or another instance has changed a hold first
 				retry = time.After(expiryInterval)
 			case err != nil && g.move.table.IsTransient(err):
 				if g.move.failure == nil && ctx.Err() == nil {
@@ -129,7 +132,8 @@ func (g *groupMove) moveName(ctx context.Context, name string) error {
 	return err
 }
 
-// isNeeded tries a tentative move on the holds that expire next, without locking them. A migration concerns those first.
+// isNeeded reports whether a tentative move would change any hold. It tests only the holds that expire next, because
+// they are the most likely to predate a migration. It locks nothing.
 func (g *groupMove) isNeeded(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, tableWait)
 	defer cancel()
@@ -137,21 +141,25 @@ func (g *groupMove) isNeeded(ctx context.Context) bool {
 	if err == nil {
 		holds, err = g.withNewKeys(ctx, g.table.DB, holds)
 	}
-	if err != nil { // the move reports a lasting error, and the next plan tries again after any other
+	if err != nil {
+		// After a lasting error, let the move run, so that it reports the error. After a temporary error, the next
+		// plan tries again.
 		return ctx.Err() == nil && !g.table.IsTransient(err)
 	}
 	return len(holds) > 0
 }
 
-// isMovable omits the holds that are in use, because their reservations rely on the old spelling.
+// isMovable returns the SQL condition for the holds to move. It excludes the holds that are in use, because their
+// reservations rely on the old spelling.
 func (g *groupMove) isMovable() string {
 	text := g.dialect.TextLiteral
 	return "target = " + text(g.from.Target) + " AND recipe = " + text(g.from.Recipe) + " AND service = " + text(g.service) +
 		" AND used_by IS NULL"
 }
 
-// movePage moves the holds of the last names that meet a condition, and returns those names as literals.
-// Names often ascend with time. The oldest holds then move last, so that isNeeded stays true for other instances.
+// movePage moves one page of the holds that meet a condition, in descending order of their names. It returns the page's
+// names as SQL literals. Names often ascend with time. The oldest holds then move last, so that isNeeded stays true for
+// other instances.
 func (g *groupMove) movePage(ctx context.Context, condition string) (names []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, expiryTimeout)
 	defer cancel()
@@ -218,7 +226,7 @@ func (g *groupMove) read(ctx context.Context, q querier, where string) (holds []
 	return holds, err
 }
 
-// withNewKeys returns the holds that change.
+// withNewKeys looks up the new row key of each hold, and returns the holds that the move changes.
 func (g *groupMove) withNewKeys(ctx context.Context, q querier, holds []*movingHold) (changed []*movingHold, err error) {
 	candidates := map[string][]*change.HeldRow{}
 	for _, h := range holds {
@@ -268,7 +276,8 @@ func (g *groupMove) findNewKeys(ctx context.Context, q querier, candidates map[s
 	}
 }
 
-// avoidCollisions renames each hold whose client has made another since the migration. The older hold then only expires.
+// avoidCollisions renames each hold that would collide with a hold that its client has made since the migration. No
+// call can name the renamed hold, so it is left to expire.
 func (g *groupMove) avoidCollisions(ctx context.Context, tx *sql.Tx, holds []*movingHold, ofNames string) error {
 	others, err := g.read(ctx, tx, narrow(ofNames, "target = "+g.dialect.TextLiteral(g.to.Target)))
 	if err != nil {
@@ -292,7 +301,8 @@ func (g *groupMove) avoidCollisions(ctx context.Context, tx *sql.Tx, holds []*mo
 	return nil
 }
 
-// update changes holds whose kinds have a prefix. It returns errRowsSkipped if one has been moved, used or returned since it was read.
+// update applies assignments to holds whose stored kinds begin with prefix. It returns errRowsSkipped if one of the
+// holds has been moved, used or returned since it was read.
 func (g *groupMove) update(ctx context.Context, tx *sql.Tx, assignments, prefix string, holds ...*movingHold) error {
 	rows := &dueRows{target: g.from.Target, recipe: g.from.Recipe}
 	for _, h := range holds {

@@ -11,14 +11,15 @@ import (
 	"github.com/assent-tx/assent/internal/agent/sqlagent/change"
 )
 
-// Expired holds are returned in pages. One local transaction locks their rows, then locks the holds that are still due,
-// gives those back and deletes them. So each is returned once, whichever instance or phase races with it.
+// Expired holds are returned in pages. One local transaction locks the held rows, then locks the holds that are still due,
+// gives those holds back and deletes them. So each hold is returned once, whichever instance or phase races with it.
 //
 // A page skips whatever is locked, so it is never part of a deadlock. A row that is always busy would starve that way.
-// It therefore gets a transaction of its own, which waits for that row while it has no other lock.
+// Such a row therefore gets a transaction of its own, which waits for that row while it has no other lock.
 
 const (
-	// pageHolds keeps a page's locks shorter than the time for which a group waits.
+	// pageHolds is the number of holds in a page. It is small enough that a page releases its locks before a group
+	// gives up waiting for them.
 	pageHolds = 100
 
 	skipLocked = " SKIP LOCKED"
@@ -42,9 +43,9 @@ type dueRows struct {
 type pass struct {
 	*Expiry
 	skipped []string // the literals of the targets whose table has failed
-	// waitFailed means that a row has stayed locked. The pass then waits for no other, so that few holds are delayed.
+	// waitFailed means that a row has stayed locked. The pass then waits for no other row, so that few holds are delayed.
 	waitFailed bool
-	progressed bool // it has returned or postponed a hold of the current page
+	progressed bool // the pass has returned or postponed a hold of the current page
 	// recordsIncidents is nil until a row is short; see holds_short.go.
 	recordsIncidents *bool
 }
@@ -75,7 +76,7 @@ func (p *pass) returnPage(ctx context.Context) (full bool, err error) {
 			return false, err
 		}
 	}
-	return count == pageHolds && p.progressed, nil // or another instance is returning them
+	return count == pageHolds && p.progressed, nil // without progress, another instance is returning the holds
 }
 
 func (p *pass) readPage(ctx context.Context) (page []*dueRows, count int, err error) {
@@ -86,7 +87,9 @@ func (p *pass) readPage(ctx context.Context) (page []*dueRows, count int, err er
 		condition += " AND target NOT IN (" + strings.Join(p.skipped, ", ") + ")"
 	}
 	var q querier = p.table.DB
-	if p.progressed { // many are due, so the plan matters, and only the settings of Begin keep it from sorting them all
+	if p.progressed {
+		// Many holds are due, so the query plan matters. Only the settings of Begin keep the server from
+		// sorting all of them.
 		tx, err := p.table.Begin(ctx)
 		if err != nil {
 			return nil, 0, err
@@ -125,7 +128,8 @@ func (d *dueRows) add(key string, id holdID) {
 
 func (d *dueRows) with(rows ...*dueRow) *dueRows { return &dueRows{d.target, d.recipe, rows} }
 
-// returnRows returns the holds together, and then tries each row that is left. Its error concerns the table of holds.
+// returnRows gives the holds back in one transaction, and then retries each remaining row by itself. It fails only if
+// it cannot update the table of holds.
 func (p *pass) returnRows(ctx context.Context, due *dueRows) error {
 	r, err := p.returner(ctx, due.recipe)
 	if err != nil {
@@ -152,7 +156,8 @@ func (p *pass) returnRows(ctx context.Context, due *dueRows) error {
 		if _, err := p.returnAlone(ctx, r, due.with(left[i])); err != nil {
 			return err
 		}
-		left, _ = p.attempt(ctx, r, due.with(slices.Delete(left, i, i+1)...), skipLocked) // a row's own attempt finds its error
+		// The error can be ignored here, because it recurs when its row is tried alone.
+		left, _ = p.attempt(ctx, r, due.with(slices.Delete(left, i, i+1)...), skipLocked)
 	}
 	return p.postpone(ctx, due.with(left...), "")
 }
@@ -168,7 +173,7 @@ func (p *pass) findFailures(ctx context.Context, r *change.Returner, due *dueRow
 			failures++
 		}
 	}
-	if failures == pageHolds { // the cause is probably the table's, such as a privilege
+	if failures == pageHolds { // the cause probably affects the whole table, as a missing privilege does
 		p.skipped = append(p.skipped, p.dialect.TextLiteral(due.target))
 	}
 	return nil
@@ -207,7 +212,7 @@ func (e *Expiry) returner(ctx context.Context, recipe string) (r *change.Returne
 	return r, err
 }
 
-// skipTable postpones holds whose table has failed, and leaves its other holds to the next pass.
+// skipTable postpones holds whose table has failed, and leaves that table's other holds to the next pass.
 func (p *pass) skipTable(ctx context.Context, due *dueRows, cause error) error {
 	p.skipped = append(p.skipped, p.dialect.TextLiteral(due.target))
 	if errors.Is(cause, ErrUnchecked) || errors.Is(cause, errInterrupted) {

@@ -12,17 +12,17 @@ import (
 	"github.com/assent-tx/assent/internal/agent/sqlagent/change"
 )
 
-// The counter of a use includes its holds. If it has less than they do, a stale save or a migration has erased some, and their expiry
-// could free what has been sold since. The next sales hide that shortfall. So the agent keeps going through all held rows,
-// also looks at each expiry, and records an incident. Most files with holds never need the table of incidents, so the first shortfall
-// creates it.
+// The counter of a use includes its holds. If the counter is less than the sum of the holds, a stale save or a migration
+// has erased part of that sum. The expiry of the holds could then free stock that has been sold since. Later sales hide
+// the shortfall. So the agent continually checks all held rows, checks again at each expiry, and records each shortfall as
+// an incident. Most files with holds never need the table of incidents, so that table is created at the first shortfall.
 //
 // The agent corrects nothing, because it cannot tell which part of the counter is sold.
 
 // errNeedsIncidents ends an attempt, so that no row stays locked while the table of incidents is created.
 var errNeedsIncidents = errors.New("the table of incidents has not been looked up")
 
-// findShort runs a result of FindShort or FindShortOfAll.
+// findShort runs a query from FindShort or FindShortOfAll.
 func findShort(ctx context.Context, q querier, query string) (short []change.Shortfall, err error) {
 	if query == "" {
 		return nil, nil
@@ -36,7 +36,7 @@ func findShort(ctx context.Context, q querier, query string) (short []change.Sho
 	return short, err
 }
 
-// recordShortfalls is findShort, but also records an incident for each row.
+// recordShortfalls calls findShort, and records an incident for each row.
 func (p *pass) recordShortfalls(ctx context.Context, tx *sql.Tx, query string) (short []change.Shortfall, err error) {
 	switch short, err = findShort(ctx, tx, query); {
 	case err != nil || len(short) == 0:
@@ -68,7 +68,8 @@ func (p *pass) findIncidentTable(ctx context.Context) (err error) {
 	return nil
 }
 
-// reportShortfalls follows the commit of an expiry. The log is the only report if the agent's role cannot use the table of incidents.
+// reportShortfalls logs and lists the shortfalls of an expiry that has committed. The log is the only report if the
+// agent's role cannot use the table of incidents.
 func (p *pass) reportShortfalls(ctx context.Context, short []change.Shortfall) {
 	for _, s := range short {
 		p.log.Warn("an expiry has found less in a counter than its holds had", "shortfall", s.String())
@@ -90,7 +91,7 @@ func (e *Expiry) readUnchecked(ctx context.Context) (page []*dueRows, err error)
 		return err
 	})
 	after := "(target, row_key) > (%s, %s)"
-	if e.dialect == change.MySQL { // it would scan for a comparison of tuples
+	if e.dialect == change.MySQL { // MySQL would scan the table for a comparison of tuples
 		after = "(target > %s OR target = %[1]s AND row_key > %s)"
 	}
 	if count == pageHolds {
@@ -113,7 +114,9 @@ func (e *Expiry) checkCountersIfDue(ctx context.Context) {
 	p := pass{Expiry: e}
 	for _, due := range page {
 		if failure := p.checkRows(ctx, due); errors.Is(failure, ErrUnchecked) {
-			began = time.Now() // a wait for a migration must not lengthen the pause, because its result is about to matter
+			// Time spent waiting for a migration must not lengthen the pause, because the migrated table should
+			// be checked soon.
+			began = time.Now()
 		} else {
 			err = errors.Join(err, failure)
 		}
@@ -127,7 +130,7 @@ func (e *Expiry) checkCountersIfDue(ctx context.Context) {
 	}
 }
 
-// findShortRows also returns the query that it has run.
+// findShortRows returns the shortfalls among the rows of due, and the query with which it has looked for them.
 func (e *Expiry) findShortRows(ctx context.Context, due *dueRows, wait time.Duration) (short []change.Shortfall, query string, err error) {
 	r, err := e.returner(ctx, due.recipe)
 	if err == nil {
@@ -143,7 +146,7 @@ func (e *Expiry) findShortRows(ctx context.Context, due *dueRows, wait time.Dura
 }
 
 func (p *pass) checkRows(ctx context.Context, due *dueRows) error {
-	short, query, err := p.findShortRows(ctx, due, tableWait) // usually none, which needs no transaction
+	short, query, err := p.findShortRows(ctx, due, tableWait) // usually no row is short, so no transaction is needed
 	if err != nil || len(short) == 0 {
 		return err
 	}
@@ -162,7 +165,8 @@ func (p *pass) checkRows(ctx context.Context, due *dueRows) error {
 	return err
 }
 
-// reportShortCounters is checkCountersIfDue for --check. It warns once about each column that the file holds.
+// reportShortCounters compares all counters with their holds, for --check. It warns at most once about each column on
+// which the file makes holds.
 func (d deriver) reportShortCounters(ctx context.Context, report *agent.OperationsReport) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
@@ -189,7 +193,7 @@ func (d deriver) reportShortCounters(ctx context.Context, report *agent.Operatio
 	}
 }
 
-// fittingRows is heldRows without the keys that no longer fit the table. Expiry reports those keys.
+// fittingRows is like heldRows, but skips the keys that no longer fit the table. Expiry reports those keys.
 func fittingRows(r *change.Returner, due *dueRows) (rows []*change.HeldRow) {
 	for _, held := range due.rows {
 		if row, err := r.Row(held.key); err == nil {

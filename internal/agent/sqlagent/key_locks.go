@@ -13,9 +13,9 @@ import (
 )
 
 // The coordinator lets transactions share a commute key, but their phases must still take turns in the database. Row
-// locks do not ensure that: two debits that each test a sum and insert a row would both pass. So every local transaction
-// first locks the commute keys of its work. That takes a statement of its own, so that the snapshots of the work
-// include what the previous holder has committed.
+// locks do not ensure that: two debits that each test a sum and insert a row would both pass. So every local
+// transaction first locks the commute keys of its work. Locking needs a statement of its own, so that the snapshots of
+// the work include what the previous holder has committed.
 
 // keyBuckets bounds the locks of a transaction on PostgreSQL, and the lock rows on MySQL. Instances of different
 // releases must agree on a key's bucket, so neither this number nor the hash may change.
@@ -51,14 +51,14 @@ func (p plan) keyLocks() (locks KeyLocks) {
 	return locks.sorted()
 }
 
-// storedKeyLocks is keyLocks for the record of a reservation.
+// storedKeyLocks returns the key locks of a reservation from its stored record.
 func storedKeyLocks(record []reserved) (locks KeyLocks) {
 	for _, entry := range record {
 		locks = append(locks, entry.Locks...)
 		if entry.Locks != nil {
 			continue
 		}
-		for _, key := range entry.Keys { // 0.5.0 stored only these, and not their modes
+		for _, key := range entry.Keys { // 0.5.0 stored only the keys, and not their modes
 			locks = append(locks, keyLocksOf(canonicalForms(key))...)
 		}
 	}

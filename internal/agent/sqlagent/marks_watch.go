@@ -32,16 +32,18 @@ type MarksWatch struct {
 	problem atomic.Pointer[error]
 }
 
-// InspectMarks returns why the agent cannot use the marks, with advice, or nil if it can. err means that this is unknown.
+// InspectMarks returns why the agent cannot use the marks, with advice, or nil if it can. err is set if the inspection
+// itself has failed.
 type InspectMarks func(ctx context.Context) (problem, err error)
 
-// WatchMarks is for an agent that has started with local commits. It must be called before anything is served.
+// WatchMarks sets up the watch for an agent that has started with local commits. It must be called before
+// anything is served.
 func (w *MarksWatch) WatchMarks(db *sql.DB, service string, inspect InspectMarks) {
 	w.db, w.service, w.inspect = db, service, inspect
 }
 
-// WatchUnusableMarks is WatchMarks for an agent that has started without them. The problem is reported until the database
-// says that the service has had no marks.
+// WatchUnusableMarks is like WatchMarks, for an agent that has started without local commits because of problem. The
+// problem is reported until a query shows that the service has had no marks.
 func (w *MarksWatch) WatchUnusableMarks(ctx context.Context, db *sql.DB, service string, problem error) {
 	w.WatchMarks(db, service, func(context.Context) (_, _ error) { return problem, nil })
 	w.problem.Store(&problem)
@@ -56,7 +58,7 @@ func (w *MarksWatch) LocalCommitsOff() error {
 	return nil
 }
 
-// ReportingMarks returns a Source that adds the problem to the responses of source to the coordinator's probes.
+// ReportingMarks wraps source, so that the responses to the coordinator's probes include the problem.
 func (w *MarksWatch) ReportingMarks(source evidence.Source) evidence.Source {
 	read := evidence.Of(source)
 	return evidence.NewSource(func(ctx context.Context, identity string, r evidence.Request) (evidence.Report, error) {
@@ -82,7 +84,8 @@ func (w *MarksWatch) refreshIfDue(ctx context.Context) {
 	}
 }
 
-// refresh keeps the previous state if a query fails, because an outage has its own finding.
+// refresh inspects the marks, and updates the problem. It keeps the previous state if a query fails, because an outage
+// has its own finding.
 func (w *MarksWatch) refresh(ctx context.Context, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -122,8 +125,8 @@ func (w *MarksWatch) hadMarks(ctx context.Context) (bool, error) {
 	return ownsMarks(w.service, users, owners), rows.Err()
 }
 
-// ownsMarks attributes the marks without a name to a service only if no other uses the database. A service that has never
-// decided a transaction may have no access to the marks, and works without them.
+// ownsMarks reports whether the service has had marks. Marks without a service's name count only if no other service uses
+// the database. A service that has never decided a transaction may have no access to the marks, and works without them.
 func ownsMarks(service string, users, owners []string) bool {
 	shared := slices.ContainsFunc(users, func(name string) bool { return name != service })
 	return slices.Contains(owners, service) || !shared && slices.Contains(owners, "")

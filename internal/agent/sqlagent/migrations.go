@@ -12,23 +12,24 @@ import (
 )
 
 // A migration can invalidate what was derived from the catalog, but must never stop the agent. So the agent derives its
-// file again and again. An operation that no longer fits is disabled. One that comes out differently replaces the old
-// like a change of the file, and its calls are retried until then.
+// file periodically. An operation that no longer fits is disabled. If the result for an operation differs, it replaces
+// the old version as if the file had changed. The operation's calls are retried until the new version is in effect.
 
 const (
 	minDeriveInterval = 2 * time.Second
 	maxDeriveInterval = 30 * time.Second
-	// derivePause is how many times longer than a reading of the catalog the pause after it lasts.
+	// derivePause is the pause after reading the catalog, as a multiple of the time that the reading took.
 	derivePause = 20
 )
 
-// rederived is a file that should replace the current one of base.
+// rederived is a newly derived file that should replace base.current.
 type rederived struct {
 	base *versions
 	file operationsFile
 }
 
-// deriveAndReplace makes a file the current one, before it is registered. previous is nil for the first file.
+// deriveAndReplace derives a file and makes it the current file, but does not register it. previous is nil
+// for the first file.
 func (c *Catalog) deriveAndReplace(ctx context.Context, file, previous operationsFile) (before *versions) {
 	c.deriving.Lock()
 	defer c.deriving.Unlock()
@@ -43,7 +44,8 @@ func (c *Catalog) deriver() deriver {
 	}
 }
 
-// followMigrations runs apart from the goroutine that watches the file, which may wait long for the coordinator.
+// followMigrations periodically derives the file again. It has its own goroutine, because the goroutine that watches
+// the file may wait a long time for the coordinator.
 func (c *Catalog) followMigrations(ctx context.Context) {
 	for pause := minDeriveInterval; ; {
 		select {
@@ -57,13 +59,13 @@ func (c *Catalog) followMigrations(ctx context.Context) {
 		began := time.Now()
 		conclusive := c.rederive(ctx)
 		pause = minDeriveInterval
-		if conclusive { // otherwise it may have waited for a migration, whose result is about to matter
+		if conclusive { // otherwise rederive may have waited for a migration, and should run again soon
 			pause = min(max(pause, derivePause*time.Since(began)), maxDeriveInterval)
 		}
 	}
 }
 
-// rederive compares the current file with the catalog, and reports whether it could read all of that.
+// rederive compares the current file with the database's catalog, and reports whether it could check every operation.
 func (c *Catalog) rederive(ctx context.Context) (conclusive bool) {
 	c.deriving.Lock()
 	defer c.deriving.Unlock()
@@ -84,8 +86,8 @@ func (c *Catalog) rederive(ctx context.Context) (conclusive bool) {
 	return true
 }
 
-// markMisfits marks the templates of a file according to a result of derive. It reports whether it has disabled or
-// enabled any.
+// markMisfits updates the fields outdated and disabled of a file's templates from the results of derive. It reports
+// whether it has disabled or enabled an operation.
 func (c *Catalog) markMisfits(file, derived operationsFile, problems map[string]error) (changed bool) {
 	for _, source := range file.sources() {
 		t, problem := file[source.Name], problems[source.Name]

@@ -57,7 +57,8 @@ func (p *parser) warnAboutMistakes(t *template, name string, line int, given giv
 	}
 }
 
-// warnOfLoss is warn for a mistake that can lose data. The coordinator reports an operation's first one as a finding.
+// warnOfLoss warns about a mistake that can lose data. The coordinator reports an operation's first such
+// warning as a finding.
 func (p *parser) warnOfLoss(line int, format string, args ...any) {
 	p.warn(line, format, args...)
 	p.risk = cmp.Or(p.risk, fmt.Sprintf("line %d: %s", line, fmt.Sprintf(format, args...)))

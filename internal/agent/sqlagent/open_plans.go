@@ -28,7 +28,7 @@ type openPlan struct {
 type openPlans struct {
 	mu           sync.Mutex
 	newer, older map[branchKey]openPlan
-	bytes        int // of newer
+	bytes        int // the size of the plans in newer
 }
 
 func (o *openPlans) put(c *participant.Call, p openPlan) {

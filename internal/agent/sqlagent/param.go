@@ -33,7 +33,7 @@ func (p *param) argument(member json.RawMessage) (json.RawMessage, error) {
 	if err != nil {
 		return nil, err
 	}
-	if p.Name == "json" && !p.List { // as text, so that a JSON string keeps its quotes
+	if p.Name == "json" && !p.List { // pass the value as text, so that a JSON string keeps its quotes
 		return Quote(string(value)), nil
 	}
 	return value, p.Admit(value)

@@ -24,13 +24,13 @@ type parser struct {
 	lenient       bool // a suspected typo is a warning instead of an error
 	maxStatements int  // of one operation
 	source        *yamlfile.Source
-	tagged        []*yaml.Node // with a tag that has no effect
+	tagged        []*yaml.Node // the nodes that have a YAML tag without effect
 	warnings      []string
-	risk          string // see template.risk; of the operation that is being read
+	risk          string // template.risk of the operation that is being read
 }
 
 // parseText parses and validates an operations file. The warnings are about what works, but may not be what the author
-// meant. They and the errors name the line.
+// meant. Both warnings and errors name the line.
 func parseText(text []byte, dialect Dialect, lenient bool) (file operationsFile, warnings []string, err error) {
 	return (&parser{dialect: dialect, lenient: lenient, maxStatements: maxStatements}).parse(text)
 }
@@ -255,9 +255,10 @@ func (p *parser) lock(node *yaml.Node) (lock wire.DeclaredLock, err error) {
 	return lock, err
 }
 
-// checkedText returns the text of a value, which may be absent, once check has compared it with its source.
+// checkedText returns the text of a YAML value, which may be absent. It first calls check, which compares the value
+// with its source in the file.
 func checkedText(node *yaml.Node, what string, check func(*yaml.Node) error) (text string, err error) {
-	value := *yamlfile.Resolve(node) // a copy, because decoding corrects it
+	value := *yamlfile.Resolve(node) // a copy, because decoding modifies the node
 	if err = check(&value); err == nil {
 		err = yamlfile.DecodePart(&value, what, &text)
 	}

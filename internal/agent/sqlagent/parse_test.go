@@ -136,7 +136,7 @@ func TestReserveAndCancelMustMatch(t *testing.T) {
 
 var scalarStyles = []string{"", `'`, `"`, "|", "|-", "|+", ">", ">-", ">+"}
 
-// inStyle writes text as an author would, who escapes nothing but the enclosing quote.
+// inStyle writes text in a YAML scalar style. Like a typical author, it escapes nothing but the enclosing quote.
 func inStyle(style, text string) string {
 	switch style {
 	case "":
@@ -158,7 +158,7 @@ func TestEveryScalarStyleKeepsItsMeaningOrIsRejected(t *testing.T) {
 	}
 	dialects := []struct {
 		clauses []string
-		token   *regexp.Regexp // its group is empty for a comment
+		token   *regexp.Regexp // its capture group is empty for a comment
 	}{
 		PostgreSQL: {[]string{"AND a #>> '{b}' = 'c'", "AND a # 4 = 0", "AND a = $$-- x$$"}, regexp.MustCompile(`--.*|/\*.*?\*/|('[^']*'|"[^"]*"|\$\$.*?\$\$|\w+|\S)`)},
 		MySQL:      {[]string{"# the payer's", "AND a = 1 --1"}, regexp.MustCompile(`-- .*|#.*|/\*.*?\*/|('[^']*'|"[^"]*"|\w+|\S)`)},

@@ -14,7 +14,8 @@ func (t *template) mentions(table string) bool {
 	return slices.ContainsFunc(t.allStatements, func(s templateStatement) bool { return strings.Contains(s.SQL, table) })
 }
 
-// createFor tries to create the tables that a hand-written operation names. If the role may not, the check of its statements fails.
+// createFor tries to create the tables that a hand-written operation names. If the role may not create them, the later
+// check of the operation's statements fails.
 func (f FactTables) createFor(ctx context.Context, dialect Dialect, t *template) error {
 	names := dialect.ofChanges()
 	if t.mentions(names.FactTable()) || t.mentions(names.IncidentTable()) {
@@ -32,7 +33,8 @@ func (f FactTables) createFor(ctx context.Context, dialect Dialect, t *template)
 	return err
 }
 
-// missingFor returns the tables that the statements of a file need, and that an agent would create. Later checks report any error.
+// missingFor returns the missing tables that the statements of a file need, and that an agent would create. It ignores
+// errors, because later checks report them.
 func (f FactTables) missingFor(ctx context.Context, dialect Dialect, file operationsFile) []string {
 	names, templates := dialect.ofChanges(), slices.Collect(maps.Values(file))
 	needed := slices.DeleteFunc([]string{names.HoldTable(), names.FactTable(), names.IncidentTable()}, func(table string) bool {
@@ -42,7 +44,8 @@ func (f FactTables) missingFor(ctx context.Context, dialect Dialect, file operat
 	if len(needed) == 0 {
 		return nil
 	}
-	// Only the state of holds tells a missing table from a missing privilege. Deriving reports a lost table for a declared hold.
+	// Only the lookup of the table of holds can tell a missing table from a missing privilege. If that table is lost
+	// and the file declares a hold, derive reports the loss.
 	if state, _ := f.Holds.find(ctx, dialect); state != TableCreatable && (state != tableLost || !hasVariants(file.sources())) {
 		return nil
 	}
@@ -52,7 +55,8 @@ func (f FactTables) missingFor(ctx context.Context, dialect Dialect, file operat
 	return needed
 }
 
-// exceptOn returns a check that passes every statement on a table. It is for --check, which creates nothing.
+// exceptOn wraps check, so that statements which name the table pass unchecked. It is for --check, which
+// creates no tables.
 func exceptOn(table string, check CheckFunc) CheckFunc {
 	return func(ctx context.Context, s *Statement) error {
 		if strings.Contains(s.SQL, table) {

@@ -27,8 +27,8 @@ const (
 type Operation struct {
 	Statements []Statement `json:"statements"`
 
-	key    string // how errors name the list; empty for "statements"
-	advice string // what errors end with; may be empty
+	key    string // the name of the list in error messages; empty for "statements"
+	advice string // appended to error messages; may be empty
 }
 
 // Statement is one SQL statement with the values of its placeholders.
@@ -39,20 +39,23 @@ type Statement struct {
 
 	// Lists marks the arguments that are declared as lists. It is nil unless the statement is from a file.
 	Lists []bool `json:"-"`
-	// AnyRows marks a derived statement for which no number of rows is unusual. If it is a query, it has at most one.
+	// AnyRows is true for a derived statement for which no number of rows is unusual. Such a query returns
+	// at most one row.
 	AnyRows bool `json:"-"`
-	// Implied marks a derived query that a request may skip if its failure refuses no call; see change.Traits.
+	// Implied is true for a derived query that only finds the reason for a refusal; see change.Traits. A request may
+	// skip the query if the request's failure would not count as a no vote.
 	Implied bool `json:"-"`
 
-	silent    bool   // the operation's result leaves it out
+	silent    bool   // the operation's result omits this statement
 	usualRows *int64 // see change.Traits
 }
 
 // Expectation is a condition on a statement's result. If it does not hold, the branch votes no.
 type Expectation struct {
-	Rows    *int64 `json:"rows"`           // rows changed or returned
-	Message string `json:"message"`        // the reason of the no vote; optional
-	Code    string `json:"code,omitempty"` // its code; optional, and omitted so that older definitions keep their versions
+	Rows    *int64 `json:"rows"`    // rows changed or returned
+	Message string `json:"message"` // the reason of the no vote; optional
+	// Code is the optional code of the no vote. It is omitted if empty, so that older definitions keep their versions.
+	Code string `json:"code,omitempty"`
 }
 
 // Decode parses a payload and checks its limits. Its errors are addressed to the payload's author. The result

@@ -59,7 +59,7 @@ func TestPayloadForAnotherAgentIsRejectedWithAHint(t *testing.T) {
 	}
 }
 
-// mustJSON encodes v, with empty and nil lists alike.
+// mustJSON encodes v. Empty and nil lists get the same encoding.
 func mustJSON(t *testing.T, v Operation) string {
 	t.Helper()
 	for i := range v.Statements {

@@ -39,7 +39,7 @@ func settingsIn(statements []templateStatement) (names []string) {
 	return names
 }
 
-// warnAboutSettings reports each decision that lacks a setting of its reserve.
+// warnAboutSettings warns about each confirm or cancel that does not repeat a set_config call of its reserve.
 func (p *parser) warnAboutSettings(t *template, operation string) {
 	for _, phase := range decisions {
 		statements, key := t.definition.ending(phase)

@@ -75,12 +75,12 @@ type Step struct {
 	Contained bool
 	// Declared is true if the statements were derived from declared changes. Each is then a plain SELECT, INSERT, UPDATE or DELETE.
 	Declared bool
-	// ArgumentTypes is that of change.Derived, if Declared is set.
+	// ArgumentTypes is copied from change.Derived, if Declared is set.
 	ArgumentTypes string
 
 	source    []templateStatement
 	rehearsed bool              // a later step undoes it
-	proves    participant.Phase // the decision that it rehearses as that will run, if any
+	proves    participant.Phase // the decision that this step rehearses exactly as it will run, if any
 }
 
 // NeedsReset reports whether the session must be reset after the step.

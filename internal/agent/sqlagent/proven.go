@@ -14,10 +14,12 @@ import (
 )
 
 // provenValues remembers the arguments with which an operation's confirm and cancel have passed a rehearsal, so that
-// most branches need none. A type that accepts a UUID accepts all. Other text, JSON and lists prove nothing.
+// most branches need no rehearsal. A type that accepts one UUID accepts every UUID. Other text, JSON and lists prove
+// nothing about later values.
 //
-// A type that accepts two numbers accepts those between them, but a constraint may not. So a range is enough only for a
-// number that is not stored as it is. The other values of a phase must have passed exactly, and together.
+// A type that accepts two numbers accepts all numbers between them, but a constraint may not. So a range of proven
+// values is enough only for a number that is compared or added, rather than stored directly. The other arguments of a
+// phase must have passed with exactly the same values, in the same rehearsal.
 //
 // A proof holds only until the database changes, as when a privilege is revoked. See distrust.
 type provenValues struct {
@@ -29,7 +31,8 @@ type provenValues struct {
 	failedAt time.Time           // see distrust
 }
 
-// distrustFor exceeds the coordinator's usual backoff, so the distrust lasts while it retries a stuck reservation.
+// distrustFor exceeds the coordinator's usual backoff, so the distrust lasts while the coordinator retries a
+// stuck reservation.
 const distrustFor = time.Minute
 
 // distrust forgets all proofs, because a confirm or cancel has failed for a lasting cause. It also accepts no new proof for
@@ -40,7 +43,8 @@ func (v *provenValues) distrust() {
 	v.ranges, v.exact, v.failedAt = nil, nil, time.Now()
 }
 
-// distrust has an operation rehearsed again. It goes by the name, because a stuck reservation may be of an earlier version.
+// distrust discards an operation's proofs, so that it is rehearsed again. It finds the operation by name, because a
+// stuck reservation may belong to an earlier version.
 func (c *Catalog) distrust(operation string) {
 	if c == nil {
 		return
@@ -53,8 +57,8 @@ func (c *Catalog) distrust(operation string) {
 	}
 }
 
-// showsInRehearsal reports whether a decision has failed because the server rejects its statements. Deadlocks, timeouts and
-// lost connections pass by themselves. An unmet expectation may last, but a rehearsal of values ignores expectations.
+// showsInRehearsal reports whether a decision has failed because the server rejects its statements. Deadlocks, timeouts
+// and lost connections are temporary. An unmet expectation may last, but a rehearsal of values ignores expectations.
 func showsInRehearsal(err error) bool {
 	no, isVote := errors.AsType[*voteError](err)
 	return isVote && no.class == ClassStatement
@@ -63,7 +67,7 @@ func showsInRehearsal(err error) bool {
 // requirement is an argument that must have passed a rehearsal.
 type requirement struct {
 	param string
-	exact bool // lying between two that have passed is not enough
+	exact bool // the value itself must have passed, not just a lower and a higher one
 }
 
 // setRequirements analyzes the statements of an operation that reserves.
@@ -83,7 +87,7 @@ var (
 	quotedUUID = regexp.MustCompile(`^"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}"$`)
 )
 
-// exactValues returns a hash of the phase and of its arguments that must have passed exactly.
+// exactValues returns a hash of the phase and of the arguments whose exact values must have passed a rehearsal.
 func (in invocation) exactValues(phase participant.Phase) uint64 {
 	text := append(make([]byte, 0, 64), phase...)
 	for _, r := range in.definition.proven.required[phase] {

@@ -44,8 +44,8 @@ type rejectedError struct {
 
 func (e *rejectedError) Error() string { return e.text }
 
-// Reject returns the error with which the agent rejects a statement. It becomes a vote through VoteFor, once the
-// statement's position has been added to it.
+// Reject returns the error with which the agent rejects a statement. VoteFor turns the error into a vote, after the
+// statement's position has been added.
 func Reject(class Class, format string, args ...any) error {
 	return &rejectedError{class: class, text: fmt.Sprintf(format, args...)}
 }
@@ -55,7 +55,7 @@ func RejectWithCode(class Class, code, message string) error {
 	return &rejectedError{class: class, text: message, code: code, verbatim: true}
 }
 
-// unmet returns the rejection of a statement that has changed or returned another number of rows.
+// unmet returns the rejection of a statement that has changed or returned an unexpected number of rows.
 func (e *Expectation) unmet(rows int64) error {
 	if e.Message != "" {
 		return RejectWithCode(ClassExpectation, e.Code, e.Message)
@@ -85,7 +85,8 @@ func NoAt(index int, class Class, format string, args ...any) error {
 	return &voteError{class: class, error: participant.AtOperation(index, no)}
 }
 
-// atStatementOf returns no, and adds to it the operation of the statement that has failed with err, if there is one.
+// atStatementOf returns the vote no. If err identifies a failed statement, the vote is attributed to that
+// statement's operation.
 func atStatementOf(err, no error) error {
 	at, located := errors.AsType[*StatementError](err)
 	if vote, isVote := errors.AsType[*voteError](no); located && isVote {
@@ -103,7 +104,7 @@ type voteError struct {
 
 func (e *voteError) Unwrap() error { return e.error }
 
-// WithCause returns err. If that is a vote, it records the error from which the vote was made.
+// WithCause returns err. If err is a no vote, WithCause records cause in it as the error that led to the vote.
 func WithCause(err, cause error) error {
 	var no *voteError
 	if errors.As(err, &no) {

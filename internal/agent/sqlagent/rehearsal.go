@@ -11,8 +11,8 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// A rehearsal runs statements behind a savepoint and undoes them, to find a reason for refusing the branch while that
-// is still possible. A prepare has up to three, shown here in brackets for two operations:
+// A rehearsal runs statements behind a savepoint and undoes them, to find a reason for refusing the branch before the
+// vote. A prepare has up to three rehearsals, shown here in brackets for two operations:
 //
 //	[reserve 0, confirm 0, reserve 1, confirm 1]   reserve 0, reserve 1   [confirm 0, confirm 1]   [cancel 1, cancel 0]
 
@@ -45,7 +45,7 @@ func (p plan) prepareSteps(onePhase, mayDefer bool) []Step {
 	if dependent {
 		steps = append(rehearse(p.sequentialSteps(onePhase)), steps...)
 	}
-	if onePhase { // its confirms precede the vote anyway
+	if onePhase { // in a one-phase commit, the real confirms run before the vote
 		return steps
 	}
 	for _, phase := range decisions {
@@ -57,7 +57,8 @@ func (p plan) prepareSteps(onePhase, mayDefer bool) []Step {
 			}
 			continue
 		}
-		if mayDefer { // or the rehearsal would be blamed for what the reserves have done
+		if mayDefer {
+			// Check deferred constraints first, or the rehearsal would be blamed for a violation by the reserves.
 			steps = append(steps, Step{Operation: checkDeferred, Control: true})
 		}
 		steps = append(steps, p.decisionRehearsal(phase, strict, mayDefer)...)
@@ -84,7 +85,7 @@ func (p plan) decisionRehearsal(phase participant.Phase, strict, mayDefer bool) 
 	return rehearseDecision(trial, !strict)
 }
 
-// rehearseDecision is rehearse for steps that will run as a phase of their own.
+// rehearseDecision is like rehearse, for steps that will later run as a phase of their own.
 func rehearseDecision(trial []Step, optional bool) []Step {
 	trial = rehearse(trial)
 	trial[0].ResetsSettings = true
@@ -92,8 +93,9 @@ func rehearseDecision(trial []Step, optional bool) []Step {
 	return trial
 }
 
-// runPrepare runs the steps of a prepare alone. A rehearsal of values that only meets a lock has found nothing wrong, and
-// the lock may be that of another branch of the same transaction. It is undone, and proves nothing.
+// runPrepare runs the steps of a prepare outside a group. A lock timeout in a rehearsal of values does not refuse the
+// branch: the rehearsal has found nothing wrong, and the lock may belong to another branch of the same transaction.
+// Such a rehearsal is undone, and proves nothing.
 func (r *Reservations) runPrepare(ctx context.Context, tx *sql.Tx, locks KeyLocks, steps []Step) (results []Result, err error) {
 	for len(steps) > 0 {
 		part := steps
@@ -119,7 +121,7 @@ func (r *Reservations) runPrepare(ctx context.Context, tx *sql.Tx, locks KeyLock
 // no expectations, because they may rely on the later reserves.
 func (p plan) sequentialSteps(onePhase bool) (steps []Step) {
 	confirms := p.trialSteps(participant.PhaseCommit, false)
-	// In one phase, the confirms really run under the settings of the reserves.
+	// In a one-phase commit, the confirms really run under the settings of the reserves.
 	separate := !onePhase && slices.ContainsFunc(p, func(in invocation) bool { return len(settingsIn(in.allStatements)) > 0 })
 	var ofReserves, ofConfirms settingSteps
 	for i, reserve := range p.reserveSteps(false) {
@@ -135,8 +137,8 @@ func (p plan) sequentialSteps(onePhase bool) (steps []Step) {
 	return steps
 }
 
-// trialSteps returns the work of a decision. Unless strict is set, it has no expectations, which are about the rows at
-// the time of the decision.
+// trialSteps returns the work of a decision. Unless strict is set, it removes the expectations, because they describe
+// the rows at the time of the decision.
 func (p plan) trialSteps(phase participant.Phase, strict bool) []Step {
 	steps := p.endSteps(phase)
 	if strict {
@@ -150,8 +152,9 @@ func (p plan) trialSteps(phase participant.Phase, strict bool) []Step {
 	return steps
 }
 
-// dependsOnOwnConfirm reports whether an operation shares a key with an earlier one that has a confirm, in modes that
-// together are exclusive. Its reserve would not see that confirm. A key includes the keys below it.
+// dependsOnOwnConfirm reports whether an operation shares a key with an earlier operation that has a confirm, in modes
+// that together are exclusive. The later operation's reserve would not see the effect of that confirm. A key includes
+// the keys below it.
 func (p plan) dependsOnOwnConfirm() bool {
 	if len(p) < 2 {
 		return false
@@ -178,7 +181,7 @@ func (p plan) dependsOnOwnConfirm() bool {
 
 // keyTree is a set of keys.
 type keyTree struct {
-	nodes map[string]bool // true for a member, and false for any other ancestor of one
+	nodes map[string]bool // true for a key in the set; false for a key that is only an ancestor of such a key
 }
 
 func (t *keyTree) add(key string) {

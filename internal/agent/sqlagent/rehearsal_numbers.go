@@ -7,8 +7,8 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// This file keeps sequences out of the rehearsal that a CHECK requires. That runs for every branch, so it would use up
-// every second invoice number.
+// This file keeps sequences out of the rehearsal that a CHECK requires. That rehearsal runs for every branch, so it
+// would use up every second invoice number.
 
 // confirmEffects is what the catalog says about one statement of a confirm.
 type confirmEffects struct {
@@ -31,14 +31,15 @@ func (d Dialect) confirmEffects(s templateStatement, tables []Table) confirmEffe
 	return e
 }
 
-// leavesGap reports whether rehearsing a statement of the operation's confirm would leave a gap that its file has not accepted.
+// leavesGap reports whether rehearsing a statement of the operation's confirm would leave a gap in a sequence, although
+// the file has not accepted gaps with rehearse: true.
 func (in invocation) leavesGap(e confirmEffects) bool {
 	acceptsGaps := in.rehearse != nil && *in.rehearse
 	return e.drawsNumber && !acceptsGaps && in.policy != rehearseNever
 }
 
-// canAvoidGaps reports whether checkRehearsal should take the place of a complete one. A gap does less harm than a confirm
-// that fails, so it must omit no statement that may violate a CHECK.
+// canAvoidGaps reports whether checkRehearsal should take the place of a complete rehearsal. A gap does less harm than
+// a confirm that fails, so checkRehearsal must omit no statement that may violate a CHECK.
 func (p plan) canAvoidGaps() bool {
 	if slices.ContainsFunc(p, func(in invocation) bool { return len(in.effects) < len(in.definition.Confirm) }) {
 		return false
@@ -50,9 +51,10 @@ func (p plan) canAvoidGaps() bool {
 // omission is the position of a confirm's statement in a plan.
 type omission struct{ operation, statement int }
 
-// omissions returns the statements that draw a number, and the later ones that may depend on those.
+// omissions returns the statements that checkRehearsal leaves out: those that draw a number from a sequence, and the
+// later statements that may depend on them.
 func (p plan) omissions() (omitted []omission) {
-	var incomplete []string // the tables that they write
+	var incomplete []string // the tables that the omitted statements write
 	for operation, in := range p {
 		if in.policy == rehearseNever {
 			continue
@@ -84,7 +86,7 @@ func (p plan) checkRehearsal() []Step {
 				kept = i + 1
 				continue
 			}
-			step.Statements[i] = Statement{SQL: "SELECT 1"} // a refusal names later statements by their position
+			step.Statements[i] = Statement{SQL: "SELECT 1"} // a stand-in, because refusals name statements by position
 			step.Declared, step.ArgumentTypes = false, ""
 		}
 		if kept == 0 {

@@ -13,7 +13,8 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// This file decides whether an operation's values are rehearsed. It has no say about operations that share a key.
+// This file decides whether an operation's values are rehearsed. It does not affect the rehearsal of operations that
+// share a key; see dependsOnOwnConfirm.
 
 // rehearsalPolicy is when the confirm and cancel of an operation are rehearsed.
 type rehearsalPolicy uint8
@@ -21,8 +22,8 @@ type rehearsalPolicy uint8
 const (
 	rehearseUnproven rehearsalPolicy = iota // see provenValues
 	rehearseNever
-	rehearseEveryConfirm // and a cancel that is unproven
-	rehearseForCheck     // like rehearseUnproven, and otherwise see checkRehearsal
+	rehearseEveryConfirm // always rehearse the confirm, and the cancel if it is unproven
+	rehearseForCheck     // like rehearseUnproven, but a proven confirm gets checkRehearsal
 )
 
 const (
@@ -35,7 +36,7 @@ const (
 // checkCache remembers the effects of an operation's confirm.
 type checkCache struct {
 	mu      sync.Mutex
-	effects []confirmEffects // of each statement; nil until the catalog has responded, and then only replaced
+	effects []confirmEffects // by statement; nil until the catalog has responded; never modified in place
 	readAt  time.Time
 }
 
@@ -44,7 +45,7 @@ func (r *Reservations) setPolicies(ctx context.Context, p plan) {
 	r.setPoliciesBy(p, func(t *template) []confirmEffects { return t.currentEffects(ctx, r.catalog.dialect, r.engine.Tables) })
 }
 
-// setKnownPolicies is setPolicies if that need not wait for the database, and otherwise returns false.
+// setKnownPolicies is like setPolicies, but returns false instead of waiting for the database.
 func (r *Reservations) setKnownPolicies(p plan) (known bool) {
 	known = true
 	r.setPoliciesBy(p, func(t *template) []confirmEffects {
@@ -100,8 +101,8 @@ func (t *template) isExclusive() bool {
 	return len(t.Locks) == 0 || slices.ContainsFunc(t.Locks, func(l wire.DeclaredLock) bool { return l.Mode == wire.Exclusive })
 }
 
-// mayViolateCheck reports whether a confirm may update a table with a CHECK. Whether it passes then depends on the row,
-// so earlier rehearsals prove nothing.
+// mayViolateCheck reports whether a confirm may update a table with a CHECK. Whether the confirm passes then depends on
+// the row, so earlier rehearsals prove nothing.
 func mayViolateCheck(effects []confirmEffects) bool {
 	return effects == nil || slices.ContainsFunc(effects, func(e confirmEffects) bool { return e.meetsCheck })
 }
@@ -116,7 +117,8 @@ func (t *template) currentEffects(ctx context.Context, dialect Dialect, lookUp T
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), checkPatience) // other calls wait for the result
 	defer cancel()
-	if effects, err := readEffects(ctx, dialect, lookUp, t.definition.Confirm); err == nil { // or the last result stands
+	if effects, err := readEffects(ctx, dialect, lookUp, t.definition.Confirm); err == nil {
+		// After an error, the previous result stays.
 		c.effects = effects
 	}
 	c.readAt = time.Now()
@@ -143,8 +145,8 @@ func (in invocation) needsRehearsal(phase participant.Phase) bool {
 	return in.policy != rehearseNever && !in.isProven(phase)
 }
 
-// rehearsalWarnings returns, for each decision, the first way in which rehearsing it can do harm. An operation that sets
-// rehearse has made its choice.
+// rehearsalWarnings returns, for each decision, the first way in which rehearsing it can do harm. An operation that
+// sets rehearse gets no warning, because its author has already decided.
 func (c *fileCheck) rehearsalWarnings(ctx context.Context, name string, t *template) (warnings []string, err error) {
 	if !t.handWritten || t.rehearse != nil || c.noRehearsals {
 		return nil, nil

@@ -41,7 +41,7 @@ func (r *Reservations) Describe(ctx context.Context, c *participant.Call) (opera
 		}
 		operations = nil
 		for _, entry := range record {
-			name := "version " + entry.Version // a missing definition is a reason for a discard
+			name := "version " + entry.Version // the definition may be missing, which is a reason to discard
 			if d, err := r.loadDefinition(ctx, tx, entry.Version); err == nil {
 				name = d.Name
 			}
@@ -130,7 +130,8 @@ func (f operationsFile) replacement(stored *definition, phase participant.Phase,
 			"and statements that fit it, or discard the reservation", name)
 	}
 	statements, key := t.definition.ending(phase)
-	if before, _ := stored.ending(phase); len(statements) == 0 && len(before) > 0 { // that would be a discard, but not be reported as one
+	if before, _ := stored.ending(phase); len(statements) == 0 && len(before) > 0 {
+		// Running no statements would amount to a discard, but would not be reported as one.
 		return nil, fmt.Errorf("the current file has no %s for %s: add it, or discard the reservation", key, name)
 	}
 	for _, s := range statements {
@@ -144,14 +145,16 @@ func (f operationsFile) replacement(stored *definition, phase participant.Phase,
 	return t.definition, nil
 }
 
-// fits reports whether the template has the reserve that a reservation has run, or the statements that it has stored.
+// fits reports whether the template has the reserve that a reservation has run, or the confirm and cancel that the
+// reservation has stored.
 func (t *template) fits(entry reserved) bool {
 	return entry.Reserve == "" || entry.Reserve == t.definition.reserve || entry.Version == t.definition.version
 }
 
-// withNewNames gives stored the SQL of a derived template, if the file's renames explain all that differs in their confirms and
-// cancels. The decision then does just what it would have done before the migration, whatever the reserve does now.
-// The parameters keep their old names, under which the reservation has stored its arguments.
+// withNewNames replaces the SQL in stored with the SQL of a derived template, if the file's renames explain every
+// difference between their confirms and cancels. The decision then does just what it would have done before the
+// migration, whatever the reserve does now. The parameters keep their old names, under which the reservation has
+// stored its arguments.
 func (c *Catalog) withNewNames(ctx context.Context, stored *definition, t *template) (*definition, error) {
 	readTable := func(name change.TableName) (*change.Table, error) { return c.readTable(ctx, name) }
 	explained, err := t.derived.source.Renames.Explain(stored.texts(), t.definition.texts(), readTable)

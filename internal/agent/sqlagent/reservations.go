@@ -27,9 +27,9 @@ type Engine interface {
 	// RunAlone takes the locks, runs the steps and then checks deferred constraints, in a local transaction of the SDK.
 	// Its errors are those of a participant.Preparer.
 	RunAlone(ctx context.Context, tx *sql.Tx, locks KeyLocks, steps []Step) ([]Result, error)
-	// RunGroup calls f with a new local transaction, which it rolls back unless f has committed it. It must not wait
-	// for a connection that anything else can take. Only one call runs at a time. It may start over if the first request
-	// has failed on its key locks. resets is true if Step.TouchesSettings holds for some of its work.
+	// RunGroup calls f with a new local transaction, which it rolls back unless f has committed it. RunGroup must not wait
+	// for a connection that other work can take. Only one call of RunGroup runs at a time. RunGroup may start over if the
+	// first request has failed on its key locks. resets is true if Step.TouchesSettings is true for a step of the group.
 	RunGroup(ctx context.Context, resets bool, f func(GroupTx) error) error
 	// MayDefer reports whether the database may have deferrable constraints.
 	MayDefer() bool
@@ -55,7 +55,7 @@ type Reservations struct {
 
 	groups  *groups
 	open    openPlans
-	ending  blockedKeys // of the decisions that run alone
+	ending  blockedKeys // the keys of the decisions that are running outside a group
 	stored  sync.Map    // when each version of a definition was last stored
 	storing singleflight.Group
 }
@@ -96,7 +96,8 @@ func (r *Reservations) Prepare(ctx context.Context, c *participant.Call) (v part
 	}
 	steps := p.prepareSteps(c.OnePhase, r.engine.MayDefer())
 	c = r.link.SDK.AsReservation(c, p.record(), func(ctx context.Context, tx *sql.Tx) ([]json.RawMessage, error) {
-		// Only now is it known that the branch has no earlier vote, which would stand even if the file has changed.
+		// Report unfit only here, where the SDK has found that the branch has no earlier vote. An earlier vote would
+		// stand even if the file had changed.
 		results, err := []Result(nil), unfit
 		if err == nil {
 			err = r.awaitRows(ctx, tx, p.reserveSteps(c.OnePhase))
@@ -142,7 +143,8 @@ func (r *Reservations) vote(ctx context.Context, m *member, fits bool) (_ partic
 	} else {
 		err = r.groups.run(ctx, m, alone)
 	}
-	// After a vote from the SDK, the row may be that of another instance, which had another file.
+	// Record only a group's vote. If the SDK has voted, the branch's row may have been written by another instance,
+	// with another file.
 	if m.done {
 		r.noteVote(m)
 	}
@@ -176,7 +178,8 @@ func (r *Reservations) storeDefinitions(ctx context.Context, p plan) error {
 		d := in.definition
 		if at, known := r.stored.Load(d.version); known && time.Since(at.(time.Time)) < restoreInterval {
 			continue
-		} else if known && !r.stored.CompareAndSwap(d.version, at, time.Now()) { // one call is enough
+		} else if known && !r.stored.CompareAndSwap(d.version, at, time.Now()) {
+			// Another call is already storing the definition again.
 			continue
 		}
 		_, err, _ := r.storing.Do(d.version, func() (any, error) {
@@ -192,8 +195,8 @@ func (r *Reservations) storeDefinitions(ctx context.Context, p plan) error {
 	return nil
 }
 
-// Decide commits or rolls back any branch. Unless a group does so directly, it calls finish within participant.Carry.
-// That must end with Finish.
+// Decide commits or rolls back any branch. Unless a group ends the branch directly, Decide calls finish within
+// participant.Carry. finish must end by calling r.Finish.
 func (r *Reservations) Decide(ctx context.Context, c *participant.Call, finish FinishFunc) (participant.Outcome, error) {
 	outcome := wantedOutcome(c)
 	err := r.runDirectly(ctx, r.decision(c), func(ctx context.Context) (err error) {
@@ -295,8 +298,9 @@ func (r *Reservations) end(ctx context.Context, tx *sql.Tx, decision outcome.Kin
 	return nil
 }
 
-// failedToEnd blames the operation whose confirm or cancel has failed with err, or all if no statement has caused it. The
-// result names those operations. If the cause is lasting, their later branches are rehearsed.
+// failedToEnd blames the operation whose confirm or cancel has failed with err, or all operations if no
+// statement has caused it. The result names those operations. If the cause is lasting, later branches with
+// those operations are rehearsed.
 func (r *Reservations) failedToEnd(p plan, phase participant.Phase, err error) error {
 	cause := err
 	var no *voteError

@@ -70,8 +70,8 @@ func (s *Sessions) WithDefaults() Sessions {
 	return c
 }
 
-// isolation returns the level of the branches. Declared operations always have their lock keys, but a client's SQL
-// may not, and one level applies to both.
+// isolation returns the isolation level of the branches. Declared operations always have their lock keys, but a
+// client's SQL may lack them, and one level applies to both.
 func (s *Sessions) isolation() sql.IsolationLevel {
 	switch {
 	case s.Isolation == "repeatable read":

@@ -12,9 +12,9 @@ type Table struct {
 	Inserts, Updates, Deletes bool // what the statement may do
 	IsView                    bool
 	HasCheck                  bool
-	HasSequence               bool     // a column draws its default from one
+	HasSequence               bool     // a column draws its default from a sequence
 	ForeignKeys               []string // the columns that refer to other rows
-	Referenced                bool     // by a foreign key; known only if Deletes is set
+	Referenced                bool     // a foreign key refers to the table; known only if Deletes is set
 	Triggers                  string   // the source of its triggers, as far as the role may read it
 }
 
@@ -29,8 +29,8 @@ var (
 	triggerEffect = regexp.MustCompile(`(?i)\b(?:insert\s+into|update\s+\S+\s+set|delete\s+from|nextval|raise|signal|perform|call)\b`)
 )
 
-// PostgreSQLTargets returns what a statement writes. Each Name is spelled as in the statement, with any quotes and schema.
-// It may be a keyword instead, as after FOR UPDATE.
+// PostgreSQLTargets returns the tables that a statement writes. Each Name is spelled as in the statement, with any
+// quotes and schema. A Name may be a keyword instead, as after FOR UPDATE.
 func PostgreSQLTargets(sql string) (targets []Table) {
 	outline := PostgreSQL.outline(sql)
 	for _, at := range writtenName.FindAllStringSubmatchIndex(outline, -1) {
@@ -50,7 +50,7 @@ func PostgreSQLTargets(sql string) (targets []Table) {
 	return targets
 }
 
-// hasHiddenEffects reports whether a write to the table may change others, or be refused by code.
+// hasHiddenEffects reports whether a write to the table may change other tables, or be refused by code.
 func (t Table) hasHiddenEffects() bool { return t.IsView || triggerEffect.MatchString(t.Triggers) }
 
 func (s templateStatement) tables(ctx context.Context, lookUp TablesFunc) ([]Table, error) {

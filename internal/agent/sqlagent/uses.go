@@ -6,14 +6,17 @@ import (
 	"strconv"
 )
 
-// This file recognizes a few common ways in which a statement uses a parameter. Missing one only costs rehearsals.
+// This file recognizes a few common ways in which a statement uses a parameter. A use that it does not recognize only
+// causes more rehearsals.
 
 // use is one placeholder of a statement.
 type use struct {
 	param    string
-	compared bool   // a WHERE clause compares a column with it
-	added    bool   // it is added to a column, or subtracted from it
-	column   string // the table and column that it is compared with, if they alone determine which values it accepts
+	compared bool // a WHERE clause compares a column with it
+	added    bool // it is added to a column, or subtracted from it
+	// column names the table and column that the placeholder is compared with. It is set only if that column alone
+	// determines which values the placeholder accepts.
+	column string
 }
 
 const (
@@ -64,7 +67,8 @@ func (d Dialect) uses(statements []templateStatement) (uses []use) {
 	return uses
 }
 
-// outline returns sql with spaces for its comments, and underscores for its quoted text, which then reads as a name.
+// outline returns sql with its comments replaced by spaces, and its quoted text by underscores. Quoted text then
+// matches the pattern of a name.
 func (d Dialect) outline(sql string) string {
 	outline := d.code(sql)
 	for i, in := range d.regions(sql)[:len(sql)] {
@@ -93,7 +97,8 @@ func useAt(sql, before, after string) use {
 func (d Dialect) requirements(reserve, decision []templateStatement) (required []requirement) {
 	inReserve := d.uses(reserve)
 	for _, u := range d.uses(decision) {
-		if u.column != "" && slices.Contains(inReserve, u) { // reserve fails for any value that this would
+		if u.column != "" && slices.Contains(inReserve, u) {
+			// The reserve fails for any value for which this use would fail.
 			continue
 		}
 		checked := slices.ContainsFunc(inReserve, func(r use) bool { return r.param == u.param })
