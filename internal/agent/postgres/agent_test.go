@@ -501,13 +501,12 @@ func wrongDigest(t *testing.T, b *fixture) {
 	finish(t, again, id, participant.PhaseCommit, participant.OutcomeCommitted)
 }
 
-// Work that conflicts with a prepared branch gets no vote until that one has ended, unless waiting
-// might deadlock across databases: then the older transaction votes a retryable no.
+// Work that conflicts with a prepared branch gets no vote until the branch has ended, unless waiting might deadlock
+// across databases: then the older transaction votes a retryable no.
 func serialization40001(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	a, db := start(t, dsn, nil), open(t, dsn)
-	// Write skew: each reads what the other writes. The one that is prepared cannot
-	// be the victim.
+	// Write skew: each branch reads what the other writes. The prepared branch cannot be the victim.
 	skew := func(read, write int) string {
 		return op(fmt.Sprintf(`{"sql":"UPDATE account SET balance = balance - (SELECT sum(balance) FROM account WHERE id = %d)/10 WHERE id = %d"}`, read, write))
 	}

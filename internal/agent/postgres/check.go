@@ -51,8 +51,8 @@ func (d *database) statementCheck(lockTimeout time.Duration) sqlagent.CheckFunc 
 	}
 }
 
-// countPlaceholders has the server describe a statement. The pipeline is one implicit transaction, which bounds the
-// lock timeout.
+// countPlaceholders has the server describe a statement. The pipeline is one implicit transaction, so the lock_timeout
+// setting ends with the pipeline.
 func countPlaceholders(ctx context.Context, pg *pgconn.PgConn, text string, lockTimeout time.Duration) (n int, err error) {
 	pipeline := pg.StartPipeline(ctx)
 	milliseconds := strconv.AppendInt(nil, max(lockTimeout.Milliseconds(), 1), 10)
@@ -132,5 +132,5 @@ func (d *database) OperationsAccepted() bool { return d.catalog.Accepted() }
 // DisabledOperations is included in the listing of prepared branches.
 func (d *database) DisabledOperations() map[string]string { return d.catalog.DisabledOperations() }
 
-// UnsafeOperations is included there too.
+// UnsafeOperations is included in the listing of prepared branches.
 func (d *database) UnsafeOperations() map[string]string { return d.catalog.UnsafeOperations() }

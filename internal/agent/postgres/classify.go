@@ -28,9 +28,9 @@ func transactionControl(sql string) string {
 
 var constraints = regexp.MustCompile(`(?i)^[\s(]*SET\s+CONSTRAINTS\s`)
 
-// sessionEffect explains why a statement's effects would outlast the branch in its session, or returns "". The
-// session serves other transactions afterwards. It also rejects pg_notify here: PREPARE TRANSACTION fails
-// after a notification, but a branch that appears read-only is never prepared and would escape that check.
+// sessionEffect explains why a statement's effects would outlast the branch in its session, or returns "". The session
+// serves other transactions afterwards. sessionEffect also rejects pg_notify: PREPARE TRANSACTION fails after a
+// notification, but a branch that appears read-only is never prepared and would escape that check.
 func sessionEffect(sql string) string {
 	if !mayAffectSession(sql) {
 		return ""
@@ -80,7 +80,7 @@ func setsForSession(code string) bool {
 	return false
 }
 
-// mayAffectSession is a cheap filter for outlives. It reports whether sql contains "pg_" or "set_".
+// mayAffectSession is a cheap filter for sessionEffect. It reports whether sql contains "pg_" or "set_".
 func mayAffectSession(sql string) bool {
 	for at := 0; ; at++ {
 		next := strings.IndexByte(sql[at:], '_')

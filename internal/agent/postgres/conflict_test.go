@@ -25,9 +25,8 @@ func TestConflictsWithPreparedBranches(t *testing.T) {
 	t.Run("do not deadlock", func(t *testing.T) { conflictsDoNotDeadlock(t, b) })
 }
 
-// scanning is an agent at its default isolation, with a table so small that PostgreSQL scans it. All
-// updates of it then conflict with a prepared one. before runs at the start of each prepare, and
-// after at its end.
+// scanning is an agent at its default isolation, with a table so small that PostgreSQL scans it. Every update of the
+// table then conflicts with a prepared update. before runs at the start of each prepare, and after at its end.
 type scanning struct {
 	*postgres.Database
 	before func(context.Context, *participant.Call)
@@ -55,7 +54,7 @@ func take(service string, account int) assent.Operation {
 	}
 }
 
-// An order for another item waits for the payment of a prepared one, even if it is the older of the two.
+// An order waits until a prepared order for another item has been paid, even if the waiting order is the older of the two.
 func conflictsAreWaitedOut(t *testing.T, b *postgres.Fixture) {
 	c := assenttest.Start(t)
 	paying, checkSyncCommit := make(chan struct{}), make(chan struct{})

@@ -19,7 +19,8 @@ const (
 	maxCustomSettings      = 256
 	customSettingsLifetime = 10 * time.Second
 
-	// findSettingUses returns texts and stored expressions. Unlike pg_get_expr, it waits for no table's lock.
+	// findSettingUses returns the function bodies and stored expressions that call current_setting or set_config. It
+	// avoids pg_get_expr, which can wait for a table's lock.
 	findSettingUses = `SELECT prosrc FROM pg_catalog.pg_proc WHERE oid >= 16384 AND prosrc ~* 'current_setting|set_config'
 		UNION ALL SELECT expression FROM (
 			SELECT p::text FROM pg_catalog.pg_proc p WHERE oid >= 16384 AND prosrc = ''
@@ -57,10 +58,10 @@ func (c *customSettings) collect(text string) {
 		c.add(match[1])
 	}
 	for _, match := range constantBytes.FindAllStringSubmatch(text, -1) {
-		const header = 4 // of a text value
+		const header = 4 // the bytes before the contents of a text value
 		var value []byte
 		for number := range strings.FieldsSeq(match[1]) {
-			n, _ := strconv.ParseUint(number, 10, 8) // a negative one is not ASCII, and 0 is in no name either
+			n, _ := strconv.ParseUint(number, 10, 8) // a negative byte is not ASCII; it becomes 0, which is in no name
 			value = append(value, byte(n))
 		}
 		if len(value) > header && wholeName.Match(value[header:]) {
@@ -79,8 +80,8 @@ func (c *customSettings) add(name string) {
 	}
 }
 
-// refresh searches the database, unless that was done recently. pg must not be in a transaction, because its role may be
-// unable to read the catalog.
+// refresh searches the database, unless that was done recently. pg must not be in a transaction, because the query
+// would abort that transaction if the role cannot read the catalog.
 func (c *customSettings) refresh(ctx context.Context, pg *pgconn.PgConn) {
 	c.mu.Lock()
 	recent := time.Since(c.readAt) < customSettingsLifetime
@@ -91,7 +92,7 @@ func (c *customSettings) refresh(ctx context.Context, pg *pgconn.PgConn) {
 	if recent {
 		return
 	}
-	for _, row := range pg.ExecParams(ctx, findSettingUses, nil, nil, nil, nil).Read().Rows { // none after an error
+	for _, row := range pg.ExecParams(ctx, findSettingUses, nil, nil, nil, nil).Read().Rows { // no rows after an error
 		c.collect(string(row[0]))
 	}
 }

@@ -17,7 +17,7 @@ func TestDeadlockIsRetried(t *testing.T) {
 	dsn := b.database(t)
 	db := open(t, dsn)
 	a := start(t, dsn, func(s *Settings) { s.LockTimeout, s.StatementTimeout, s.Isolation = 0, deadline, "read committed" })
-	// Each locks its first row and then waits until the other has done so.
+	// Each branch locks its first row and then waits until the other has done so.
 	mustExec(t, db, `CREATE SEQUENCE met;
 		CREATE FUNCTION meet() RETURNS void LANGUAGE plpgsql AS $$ BEGIN
 			PERFORM nextval('met');

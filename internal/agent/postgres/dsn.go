@@ -35,9 +35,9 @@ var (
 	badEscape   = regexp.MustCompile(`%(?:[^0-9A-Fa-f]|[0-9A-Fa-f][^0-9A-Fa-f]|[0-9A-Fa-f]?$)|[^ :/?&=,@] +[^ :/?&=,@]`)
 )
 
-// foreignKeywords maps the keywords of other drivers and tools to PostgreSQL's. The driver sends an unknown keyword
-// to the server as a setting. If that keyword was meant as the host, it connects to the default server
-// instead and sends it the password.
+// foreignKeywords maps the keywords of other drivers and tools to PostgreSQL's. The driver sends an unknown keyword to
+// the server as a setting. If that keyword was meant as the host, the driver connects to the default server instead,
+// and sends that server the password.
 var foreignKeywords = map[string]string{
 	"hostname": "host", "hostaddr": "host", "server": "host", "address": "host",
 	"addr": "host", "endpoint": "host", "url": "host", "dsn": "host",

@@ -29,7 +29,7 @@ func (e *engine) Tables(ctx context.Context, s *sqlagent.Statement) ([]sqlagent.
 	return e.tables(ctx, s)
 }
 
-// optionalLockWait is how long an optional rehearsal waits for a lock. Other calls for its keys wait as long.
+// optionalLockWait is how long an optional rehearsal waits for a lock. Other calls for the same keys wait just as long.
 const optionalLockWait = 100 * time.Millisecond
 
 // freshSettings returns the statements for a step that resets the settings. The end of the rehearsal undoes them.
@@ -45,7 +45,8 @@ func (e *engine) freshSettings(step sqlagent.Step, reset string) string {
 // MayDefer implements sqlagent.Engine.
 func (e *engine) MayDefer() bool { return !e.schema.current().noDeferrable }
 
-// endWork reports what the commit would. For the temporary objects, see cleanSharedSession.
+// endWork raises the errors of deferred constraints that the commit would raise. For the temporary objects, see
+// cleanSharedSession.
 const endWork = checkConstraints + "; " + deferConstraints + "; " + discardTemporary
 
 // RunAlone implements sqlagent.Engine.

@@ -104,7 +104,7 @@ func executes(t *testing.T, b *fixture) {
 			t.Errorf("%v executes returned %s, want %v", n, answer, want)
 		}
 	}
-	// In one phase, and with nothing left to do.
+	// A branch also commits in one phase if its prepare has no operations left to run.
 	id = newID()
 	a.mustExecute(t, executeCall(id, op(take5)), `{"statements":[{"row_count":1}]}`)
 	c := prepareRest(id, 1, op(take5))
@@ -151,7 +151,7 @@ func executesReads(t *testing.T, b *fixture) {
 	if n := queryValue[int](t, db, `SELECT balance FROM account WHERE id = 1`); n != 100-3*7-2*5 {
 		t.Errorf("balance %d", n)
 	}
-	// A failed attempt to write leaves the branch read-only.
+	// A branch that only reads is still read-only after the writes above.
 	id := newID()
 	a.mustExecute(t, executeCall(id, op(read1)), fmt.Sprintf(rows1, 69))
 	vote(t, a, prepareRest(id, 1, op(read1), op(read1)), "read_only", "")

@@ -8,7 +8,7 @@ import (
 	"github.com/assent-tx/assent/internal/test/pgtest"
 )
 
-// Tests that use assenttest are in the external test package, because assenttest imports this one.
+// Tests that use assenttest are in the external test package, because assenttest imports this package.
 
 type (
 	Database = database

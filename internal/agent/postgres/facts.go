@@ -20,8 +20,9 @@ var (
 // ChangeSchema creates the tables of declared changes, unless they exist, and shares them with the roles of other agents.
 var ChangeSchema = createFacts + createHolds + shareTables
 
-// tablesState uses no name that the server must resolve, which would fail without USAGE on the schema. Beside a
-// publication of all tables, the agent creates nothing: a new table would stop the subscribers that lack it.
+// tablesState is the query of tableState. It uses no name that the server must resolve, which would fail without USAGE
+// on the schema. If the database has a publication of all tables, the agent creates nothing: a new table would stop the
+// subscribers that lack it.
 const tablesState = `SELECT count(c.oid) = cardinality($1::text[]),
 		coalesce(bool_and(has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT')
 			AND has_table_privilege(c.oid, 'INSERT') AND has_table_privilege(c.oid, 'DELETE')
@@ -35,8 +36,8 @@ const tablesState = `SELECT count(c.oid) = cardinality($1::text[]),
 	FROM pg_catalog.pg_namespace n LEFT JOIN pg_catalog.pg_class c ON c.relnamespace = n.oid AND c.relname = ANY ($1::text[])
 	WHERE n.nspname = 'assent_change'`
 
-// tableState looks up tables of the schema assent_change. names is an array in text form. If create is set, it first runs
-// their definition, where that could help.
+// tableState looks up tables of the schema assent_change. names is an array in text form. If create is set, tableState
+// first runs definition, provided that the tables are missing and may be created, or have yet to be shared.
 func tableState(ctx context.Context, db *sql.DB, names, definition string, create bool) (sqlagent.TableState, error) {
 	var exist, granted, mayCreate, mustShare bool
 	err := db.QueryRowContext(ctx, tablesState, names).Scan(&exist, &granted, &mayCreate, &mustShare)
@@ -44,7 +45,8 @@ func tableState(ctx context.Context, db *sql.DB, names, definition string, creat
 	case err != nil:
 		return sqlagent.TableUnusable, err
 	case create && (exist && mustShare || !exist && mayCreate):
-		if _, err := db.ExecContext(ctx, definition+shareTables); isInconclusive(err) { // otherwise the state shows the failure
+		if _, err := db.ExecContext(ctx, definition+shareTables); isInconclusive(err) {
+			// Any other failure shows in the state that is read below.
 			return sqlagent.TableUnusable, err
 		}
 		return tableState(ctx, db, names, definition, false)
@@ -66,5 +68,5 @@ func factTables(db *sql.DB) sqlagent.FactTables {
 // ExposedOperations is included in the listing of prepared branches.
 func (d *database) ExposedOperations() map[string]string { return d.catalog.ExposedOperations() }
 
-// Incidents is included there too.
+// Incidents is included in the listing of prepared branches.
 func (d *database) Incidents() map[string]string { return d.catalog.Incidents() }

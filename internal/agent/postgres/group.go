@@ -20,7 +20,7 @@ var groupTimeouts = fmt.Sprintf(`set_config('lock_timeout', '50', true), set_con
 
 var (
 	setTimeouts = configure(groupTimeouts)
-	// groupSettings follows resetSettings, and also restores the role of a direct connection.
+	// groupSettings runs after resetSettings on a direct connection. It restores the role and the group's timeouts.
 	groupSettings = configure(loginSettings, groupTimeouts)
 )
 
@@ -36,8 +36,9 @@ const (
 	commitGroup      = `COMMIT`
 	rollBackGroup    = `ROLLBACK`
 
-	// logTransaction precedes the first savepoint. With wal_level = logical, a subtransaction that writes before its parent
-	// has written overflows the snapshots of all standbys. This row lock counts as a write, and holds no one up.
+	// logTransaction precedes the first savepoint. With wal_level = logical, a subtransaction that writes before
+	// its parent has written overflows the snapshots of all standbys. This row lock counts as a write, and blocks
+	// no other session.
 	logTransaction = `SELECT FROM assent_watermark WHERE shards = 0 AND shard = 0 AND current_setting('wal_level') = 'logical'
 		FOR KEY SHARE SKIP LOCKED`
 
@@ -55,7 +56,8 @@ type groupTx struct {
 	current  map[string]bool                         // the prepared statements that this transaction has found up to date
 	pending  []string                                // statements that the next pipeline must begin with
 
-	// An optimistic transaction saves a round trip by leaving lockKeys pending. If that fails, nothing else has run.
+	// An optimistic transaction saves a round trip by sending lockKeys with its first work. If lockKeys fails,
+	// nothing else has run.
 	optimistic   bool
 	pendingLocks sqlagent.KeyLocks
 }
@@ -80,7 +82,8 @@ func (e *engine) RunGroup(ctx context.Context, resets bool, f func(sqlagent.Grou
 	return err
 }
 
-// attemptGroup calls f with a copy of blank that is optimistic, and with another if that fails on its key locks.
+// attemptGroup calls f with an optimistic copy of blank. If that attempt fails on its key locks, it calls f again with
+// a copy that is not optimistic.
 func (e *engine) attemptGroup(ctx context.Context, blank groupTx, resets bool, f func(sqlagent.GroupTx) error) error {
 	pg := blank.conn.PgConn()
 	if e.checked == nil || len(e.checked) > maxTexts {
@@ -107,7 +110,8 @@ func (e *engine) attemptGroup(ctx context.Context, blank groupTx, resets bool, f
 		return f(&tx)
 	}
 	err := attempt(true, first)
-	if errors.Is(err, sqlagent.ErrKeyLocks) { // one pipeline, so a pooler keeps the server session
+	if errors.Is(err, sqlagent.ErrKeyLocks) {
+		// Roll back and begin in one pipeline, so that a pooler keeps the same server session.
 		err = attempt(false, append([]string{rollBackGroup}, opening...))
 	}
 	return err
@@ -138,7 +142,7 @@ func (tx *groupTx) Try(ctx context.Context, rows []agentlink.Statement, work []*
 	return tx.conclude(tx.try(ctx, rows, work))
 }
 
-// conclude keeps or undoes what has followed the savepoint, and classifies its error.
+// conclude queues the statements that keep or undo the work since the savepoint, depending on err. It also classifies err.
 func (tx *groupTx) conclude(err error) error {
 	switch {
 	case len(tx.pending) > 0: // nothing was sent
@@ -150,13 +154,13 @@ func (tx *groupTx) conclude(err error) error {
 	return tx.classify(err)
 }
 
-// classify converts the error of a request to one of sqlagent.GroupTx.
+// classify converts the error of a request to the error that sqlagent.GroupTx specifies.
 func (tx *groupTx) classify(err error) error {
 	var inStatement *sqlagent.StatementError
 	switch state := sqlState(err); {
 	case err == nil, errors.Is(err, sqlagent.ErrGroupLost):
 		return err
-		// or a prepared statement is outdated
+		// SQLSTATE 0A000 and class 42 can mean that a prepared statement is outdated.
 	case tx.conn.IsClosed(), state == readOnlyTransaction, state == "0A000", strings.HasPrefix(state, "42"):
 		return lost(err)
 	case state == lockNotAvailable, state == canceled, state == deadlock:
@@ -211,13 +215,13 @@ func (tx *groupTx) try(ctx context.Context, rows []agentlink.Statement, work []*
 		return tx.readWork(p, rest)
 	})
 	for _, text := range unverified {
-		tx.current[text] = err == nil // undoing the work releases the locks that keep the tables as they are
+		tx.current[text] = err == nil // undoing the work releases the locks that keep the tables from being altered
 	}
 	return err
 }
 
-// separated returns the statements of a call with what must separate them from other calls. bound has each of the
-// steps' statements.
+// separated returns the statements of a call, together with the statements that isolate it from other calls. bound has
+// one entry for each statement of the call's steps.
 func (tx *groupTx) separated(w *sqlagent.Work, bound []boundStatement) (all []boundStatement) {
 	add := func(texts ...string) {
 		for _, text := range texts {
@@ -258,10 +262,10 @@ func (tx *groupTx) sendBound(p *pgconn.Pipeline, bound []boundStatement) {
 type boundStatement struct {
 	text    string
 	args    [][]byte
-	foreign bool // it is a step's statement as written, whose columns may change
+	foreign bool // a step's statement as written, whose result columns may change
 	checked bool // the server checks its expectation, and that its types are current
 
-	step     *sqlagent.Step // of a checked statement that is not merged
+	step     *sqlagent.Step // set only for a checked statement that is not merged
 	position int            // in step
 }
 
@@ -293,7 +297,8 @@ func (tx *groupTx) prepareWork(ctx context.Context, work []*sqlagent.Work) (boun
 			for i := range step.Statements {
 				s := &step.Statements[i]
 				values, err := tx.prepareStatement(ctx, s, step.Control)
-				if err != nil { // not wrapped: it is no vote, because the branch may have an earlier one
+				if err != nil {
+					// err is not wrapped. It must not count as a vote, because the branch may have voted earlier.
 					return nil, nil, errors.Join(lostOrBlocked(err), errors.New(err.Error()))
 				}
 				bound[n] = append(bound[n], boundStatement{text: s.SQL, args: values, foreign: true})
@@ -306,7 +311,7 @@ func (tx *groupTx) prepareWork(ctx context.Context, work []*sqlagent.Work) (boun
 	return bound, unverified, nil
 }
 
-// lostOrBlocked returns err if it concerns more than its statement, and otherwise nil.
+// lostOrBlocked returns err if it means that the group is lost or that a lock was not available, and otherwise nil.
 func lostOrBlocked(err error) error {
 	if errors.Is(err, sqlagent.ErrGroupLost) || sqlState(err) == lockNotAvailable {
 		return err
@@ -320,7 +325,7 @@ func (tx *groupTx) prepareStatement(ctx context.Context, s *sqlagent.Statement, 
 			err = tx.prepare(ctx, s.SQL)
 		}
 	}
-	if err == nil && slices.Contains(s.Lists, true) { // arguments may query the server
+	if err == nil && slices.Contains(s.Lists, true) { // arguments, called below, may query the server
 		err = tx.flush(ctx)
 	}
 	if err != nil {
@@ -347,8 +352,8 @@ func (tx *groupTx) prepare(ctx context.Context, text string) error {
 	return err
 }
 
-// verify reads the fresh descriptions of prepared statements. One that was prepared before a column's type changed
-// keeps the old type for its parameter, and could truncate a value.
+// verify reads the fresh descriptions of prepared statements. A statement that was prepared before a column's type
+// changed keeps the old type for its parameter, and could truncate a value.
 func (tx *groupTx) verify(p *pgconn.Pipeline, texts []string) error {
 	for _, text := range texts {
 		result, err := p.GetResults()
@@ -377,7 +382,7 @@ func expectChanged(p *pgconn.Pipeline, statements, rows int) error {
 	return nil
 }
 
-// readWork reads the responses to the statements of separated.
+// readWork reads the responses to the statements from groupTx.separated.
 func (tx *groupTx) readWork(p *pgconn.Pipeline, work []*sqlagent.Work) error {
 	for _, w := range work {
 		if err := tx.readCall(p, w); err != nil {

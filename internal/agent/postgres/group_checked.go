@@ -31,7 +31,7 @@ const (
 		IF pg_catalog.current_setting('assent.intact') <> 'on' THEN
 			portal := '` + commitPortal + `'; CLOSE portal; OPEN portal FOR SELECT WHERE false;
 		END IF; END$$`
-	// resetUnlessIntact is resetSettings for all other settings.
+	// resetUnlessIntact is like resetSettings, but preserves the value of assent.intact.
 	resetUnlessIntact = `DO $$DECLARE intact text := pg_catalog.current_setting('assent.intact'); BEGIN
 		RESET ALL; intact := pg_catalog.set_config('assent.intact', intact, true); END$$`
 )
@@ -45,7 +45,7 @@ var (
 // checkedKey holds the inputs that determine the text of a checked statement.
 type checkedKey struct {
 	sql   string
-	rows  int64  // or eachElement, or anyRows
+	rows  int64  // the expected row count, or eachElement or anyRows
 	types string // see sqlagent.Step.ArgumentTypes
 }
 
@@ -55,10 +55,11 @@ const eachElement = -1
 // anyRows expects nothing, so that only the types are checked.
 const anyRows = -2
 
-// checkedTexts caches the texts. Only the running group uses it.
+// checkedTexts caches the checked form of each statement. Only the running group uses it.
 type checkedTexts map[checkedKey]string
 
-// get returns the statement in a form that returns nothing if it changes or returns the number of rows.
+// get returns the checked form of a statement. That form returns no row if the statement changes or returns the
+// expected number of rows.
 func (texts checkedTexts) get(key checkedKey) string {
 	text, known := texts[key]
 	if known {
@@ -90,11 +91,11 @@ var (
 // checkingTx implements sqlagent.CheckingTx.
 type checkingTx struct{ *groupTx }
 
-// checkedRequest is the statements of TryAndCommit, up to the veto.
+// checkedRequest has the statements of TryAndCommit that precede the COMMIT and vetoCommit.
 type checkedRequest struct {
 	statements []requested
 	work       int // the position of the first statement whose failure the transaction survives
-	closing    int // and of the first after those
+	closing    int // the position just past the last such statement
 }
 
 // requested is a statement with the work to which it belongs, if any.
@@ -126,7 +127,8 @@ func (tx checkingTx) TryAndCommit(
 	case len(rest) > 0:
 		r.addTexts(tx.pending...)
 		r.addTexts(beginChecks, saveAndUseKeys)
-	case len(tx.pending) > 0 && tx.pending[0] == beginGroup: // starting over after a failure is cheaper than a savepoint in every group
+	case len(tx.pending) > 0 && tx.pending[0] == beginGroup:
+		// Set no savepoint. Starting over after a failure is cheaper than a savepoint in every group.
 		undo = append([]string{rollBackGroup}, tx.pending...)
 		if r.addTexts(beginGroup, beginMerged); tx.pendingLocks != nil {
 			r.addTexts(lockKeys)
@@ -162,7 +164,7 @@ func (tx checkingTx) runChecked(ctx context.Context, r *checkedRequest) error {
 	t.prepared(tx.parsed(t, vetoCommit), nil)
 	t.put(&pgproto3.Execute{Portal: commitPortal})
 	t.end()
-	var missed error // only the first counts, because it may have caused the others
+	var missed error // only the first wrong row count matters, because it may have caused the others
 	t.onRow = func(values [][]byte) {
 		if missed == nil && t.done < r.closing && r.statements[t.done].checked {
 			missed = r.statements[t.done].missed(values[0])
@@ -178,7 +180,8 @@ func (tx checkingTx) runChecked(ctx context.Context, r *checkedRequest) error {
 		return cmp.Or(missed, errors.New("the work has reset the session's settings"))
 	case t.done < r.work && r.statements[t.done].text == lockKeys:
 		return lost(fmt.Errorf("%w: %w", sqlagent.ErrKeyLocks, err))
-	case t.done < r.work, t.done >= r.closing, sqlState(err) == "": // only an error from the server proves that it has skipped the commit
+	case t.done < r.work, t.done >= r.closing, sqlState(err) == "":
+		// Only an error from the server proves that the server has skipped the commit.
 		return lost(err)
 	case missed != nil:
 		return missed
@@ -186,7 +189,8 @@ func (tx checkingTx) runChecked(ctx context.Context, r *checkedRequest) error {
 	return r.statements[t.done].failed(err)
 }
 
-// parsed returns the name of a prepared statement. If it has none, it queues the text as the unnamed statement.
+// parsed returns the name of a prepared statement. If the statement has no name, parsed queues the text as the
+// unnamed statement.
 func (tx checkingTx) parsed(t *roundTrip, text string) (name string) {
 	if prepared := tx.prepared[text]; prepared != nil && prepared.Name != "" {
 		return prepared.Name
@@ -195,7 +199,8 @@ func (tx checkingTx) parsed(t *roundTrip, text string) (name string) {
 	return ""
 }
 
-// missed marks the work of a checked statement that has returned a row, and returns the error.
+// missed handles a checked statement that has reported an unexpected row count. It flags the statement's work, and
+// returns the error.
 func (s requested) missed(found []byte) error {
 	if s.merged != nil {
 		return s.merged.Skipped(positions(found))
@@ -203,7 +208,7 @@ func (s requested) missed(found []byte) error {
 	return s.failed(errRowCount)
 }
 
-// failed is like missed for an error.
+// failed is like missed, for a statement that has failed with err.
 func (s requested) failed(err error) error {
 	switch {
 	case s.merged != nil:
@@ -218,7 +223,8 @@ func (s requested) failed(err error) error {
 	return &sqlagent.StatementError{Operation: s.step.Index, Statement: s.position, Err: err}
 }
 
-// prepareChecked prepares all that is new to the session, and returns the statements for the outcome rows and the work.
+// prepareChecked prepares the statements that are new to the session, and returns the statements for the outcome
+// rows and the work.
 func (tx checkingTx) prepareChecked(
 	ctx context.Context, rows []agentlink.Statement, merged []*sqlagent.Merged, rest []*sqlagent.Work, closing []agentlink.Statement,
 ) (body []requested, err error) {
@@ -227,7 +233,7 @@ func (tx checkingTx) prepareChecked(
 	}
 	for _, s := range rows {
 		bound := boundStatement{text: s.SQL, args: s.Params}
-		if firstWord(s.SQL) != "INSERT" { // which adds all of its rows, or fails
+		if firstWord(s.SQL) != "INSERT" { // an INSERT needs no check: it adds all of its rows, or fails
 			bound.text, bound.checked = tx.checked.get(checkedKey{sql: s.SQL + "\nRETURNING 0 AS assent_position", rows: eachElement}), true
 		}
 		if err := tx.prepare(ctx, bound.text); err != nil {

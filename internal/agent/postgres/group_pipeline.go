@@ -11,7 +11,8 @@ import (
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
 )
 
-// exchange runs the pending statements and those from send in one round trip. The server skips all that follow an error.
+// exchange runs the pending statements and those from send in one round trip. The server skips all statements that
+// follow an error.
 func (tx *groupTx) exchange(ctx context.Context, send func(*pgconn.Pipeline), read func(*pgconn.Pipeline) error) error {
 	p, pending := tx.conn.PgConn().StartPipeline(ctx), tx.pending
 	tx.pending = nil
@@ -47,7 +48,7 @@ func (tx *groupTx) send(p *pgconn.Pipeline, text string, args [][]byte) {
 	}
 }
 
-// sendOwn is send for a statement whose columns cannot change, so the server need not describe them.
+// sendOwn is like send, for a statement whose result columns cannot change, so the server need not describe them.
 func (tx *groupTx) sendOwn(p *pgconn.Pipeline, text string, args [][]byte) {
 	if prepared := tx.prepared[text]; prepared != nil && prepared.Name != "" {
 		p.SendQueryStatement(prepared, args, nil, nil)

@@ -16,8 +16,9 @@ import (
 // A step's other statements have the session's own settings. Outside a group, a step's statements are planned each time.
 
 var (
-	// A plan that must scan after all gets an enormous cost, which would trigger compilation. The application's triggers
-	// may run under scanSettings, so those leave the planner all its other choices.
+	// If a plan cannot avoid a sequential scan, enable_seqscan = off gives it an enormous cost, which would trigger
+	// JIT compilation. The application's triggers may run under scanSettings, so scanSettings restricts the planner
+	// in no other way.
 	scanSettings    = settingList{{"enable_seqscan", "off"}, {"jit", "off"}}
 	plannerSettings = append(settingList{{"enable_bitmapscan", "off"}, {"plan_cache_mode", "force_generic_plan"}}, scanSettings...)
 )
@@ -53,13 +54,14 @@ func (l settingList) each(expression string) string {
 	return strings.Join(list, ", ")
 }
 
-// configure returns a statement that evaluates expressions in order. It costs less because it returns no row.
+// configure returns a statement that evaluates expressions in order. The statement returns no row, which makes it cheaper.
 func configure(expressions ...string) string {
 	return `SELECT WHERE num_nulls(` + strings.Join(expressions, ", ") + `) < 0`
 }
 
 // planningAround reports whether avoidScans must precede a step's statement, and whether allowScans must follow it.
-// Consecutive statements on assent_change share one pair. The text decides, because a user may have pasted derived SQL.
+// Consecutive statements on assent_change share one pair. It recognizes such statements by their text, because a user
+// may have pasted derived SQL.
 func planningAround(step sqlagent.Step, statement int) (avoids, allows bool) {
 	usesTables := func(i int) bool {
 		return i >= 0 && i < len(step.Statements) && strings.Contains(step.Statements[i].SQL, "assent_change.")

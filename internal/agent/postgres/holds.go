@@ -12,14 +12,15 @@ import (
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
 )
 
-// holdLockWait is how long expiry waits for a lock. It is longer than a group keeps one.
+// holdLockWait is how long expiry waits for a lock. It is longer than a group keeps its locks.
 const holdLockWait = 500 * time.Millisecond
 
 var expirySettings = fmt.Sprintf(`SET LOCAL lock_timeout = %d; SET LOCAL idle_in_transaction_session_timeout = %d; `+
 	`SET LOCAL enable_seqscan = off; SET LOCAL enable_sort = off; SET LOCAL jit = off`,
 	holdLockWait.Milliseconds(), sqlagent.GroupIdleLimit.Milliseconds())
 
-// skipLossCheck is for the agent, which has looked for a lost table itself, and may have --allow-recreated-tables.
+// skipLossCheck turns off the test for a lost table in createHolds. The agent has made that test itself, and may have
+// --allow-recreated-tables.
 const skipLossCheck = `SELECT set_config('assent.allow_recreated_tables', 'on', TRUE);`
 
 func holdTable(db *sql.DB) sqlagent.HoldTable {
@@ -51,5 +52,5 @@ func beginExpiry(ctx context.Context, db *sql.DB) (*sql.Tx, error) {
 // OverdueHolds is included in the listing of prepared branches.
 func (d *database) OverdueHolds() map[string]string { return d.expiry.Overdue() }
 
-// RowlessHolds is included in that listing too.
+// RowlessHolds is included in the listing of prepared branches.
 func (d *database) RowlessHolds() map[string]string { return d.expiry.Rowless() }

@@ -22,7 +22,7 @@ func TestPgBouncerWorksExceptInStatementMode(t *testing.T) {
 	for name, settings := range map[string][]string{
 		"session":     {"pool_mode = session"},
 		"transaction": {"pool_mode = transaction", "default_pool_size = 5"},
-		// Ignoring these parameters would silently disable the timeouts.
+		// If the agent sent its timeouts as startup parameters, this setting would silently disable them.
 		"ignoring": {"pool_mode = transaction", "ignore_startup_parameters = statement_timeout,lock_timeout,options"},
 	} {
 		t.Run(name, func(t *testing.T) {

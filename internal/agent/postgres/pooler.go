@@ -10,14 +10,15 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// Only the check releases the keys of a local commit. If the agent shares a pooler's pool with the application, the
-// transactions that wait for those keys can hold every server connection. This file detects that. It never cancels a
-// check, which would lose its place in the pooler's queue.
+// The keys of a local commit stay locked until the agent has checked that commit. If the agent shares a pooler's pool
+// with the application, the transactions that wait for those keys can hold every server connection. This file detects
+// such starvation. It never cancels a check, which would lose its place in the pooler's queue.
 
 const (
 	// starvedAfter is how long a check, and then a ping, must wait before the pool counts as exhausted.
 	starvedAfter = time.Second
-	// starvationKept outlasts the pauses between stalls, and between the coordinator's sweeps.
+	// starvationKept is how long starvation is reported after it was last seen. It is longer than the pauses between
+	// stalls, and between the coordinator's sweeps.
 	starvationKept = 10 * time.Minute
 )
 
@@ -26,7 +27,7 @@ type poolerWatch struct {
 	requestSweep func(context.Context)
 
 	settings  customSettings
-	inUse     atomic.Bool // as of the latest connection
+	inUse     atomic.Bool // the latest connection went through a pooler
 	warning   sync.Once
 	pinging   atomic.Bool
 	starvedAt atomic.Pointer[time.Time]
@@ -38,7 +39,8 @@ func (w *poolerWatch) afterConnect(ctx context.Context, conn *pgx.Conn) error {
 	return nil
 }
 
-// watchCheck observes one check until done is called. Every agent can check, so only one that does gets the warning.
+// watchCheck observes one check of a local commit until done is called. Every agent is able to check, so the warning
+// about the pooler is logged at the first check rather than at startup.
 func (d *database) watchCheck(ctx context.Context) (done func()) {
 	if !d.pooler.inUse.Load() {
 		return func() {}
@@ -55,7 +57,8 @@ func (d *database) watchCheck(ctx context.Context) (done func()) {
 	}
 }
 
-// detectStarvation tells an exhausted pool from a check that waits for something else, such as a standby.
+// detectStarvation finds out whether a check is slow because the pooler has no free server connection. The check could
+// also be waiting for something else, such as a standby.
 func (d *database) detectStarvation(ctx context.Context) {
 	own := d.pool.Stat()
 	if own.AcquiredConns() >= own.MaxConns() || d.pooler.pinging.Swap(true) {

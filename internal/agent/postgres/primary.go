@@ -18,12 +18,13 @@ import (
 const (
 	// connectTimeout applies to each host, unless the DSN has connect_timeout.
 	connectTimeout = 5 * time.Second
-	// cancelTimeout bounds a cancel request. pgx sends one when a connection breaks, and keeps its place in the pool until then.
+	// cancelTimeout bounds a cancel request. pgx sends one when a connection breaks, and the connection keeps its place
+	// in the pool until that request has ended.
 	cancelTimeout = 2 * time.Second
 )
 
-// primaryFinder leads new connections to the primary, and closes those to a former one. It begins with the address that
-// worked last, or every connection would first wait for a silent host.
+// primaryFinder directs new connections to the primary, and closes the connections to a former primary. It tries the
+// address that worked last before any other. Otherwise every connection could first wait for a host that does not respond.
 type primaryFinder struct {
 	agent.Watchdog
 	password  *agent.Password
@@ -36,7 +37,7 @@ func (f *primaryFinder) beforeConnect(_ context.Context, c *pgx.ConnConfig) erro
 	f.preferLatest(c)
 	c.Password = f.password.Fresh()
 	dial := c.DialFunc
-	var established atomic.Bool // from then on, pgx dials only to cancel
+	var established atomic.Bool // once this is set, pgx dials only to send a cancel request
 	c.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
 		if established.Load() {
 			return dialToCancel(ctx, dial, network, address)
@@ -72,7 +73,7 @@ func dialToCancel(ctx context.Context, dial pgconn.DialFunc, network, address st
 	return conn, err
 }
 
-// preferLatest puts the latest address first, among the hosts and among the addresses of each.
+// preferLatest puts the latest address first, among the hosts and among the addresses of each host.
 func (f *primaryFinder) preferLatest(c *pgx.ConnConfig) {
 	latest, lookUp := f.latest.Load(), c.LookupFunc
 	isLatest := func(ip string) bool { return latest != nil && latest.IP.Equal(net.ParseIP(ip)) }
@@ -97,7 +98,7 @@ func rotateTo[T any](list []T, matches func(T) bool) []T {
 	return slices.Concat(list[i:], list[:i])
 }
 
-// probe makes a connection outside of the pool, which may be full of those that wait for a silent server.
+// probe makes a connection outside of the pool, which may be full of connections that wait for an unresponsive server.
 func (d *database) probe(ctx context.Context) {
 	c := d.pool.Config().ConnConfig
 	_ = d.primary.beforeConnect(ctx, c) // never fails

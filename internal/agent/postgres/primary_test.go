@@ -47,7 +47,8 @@ func TestAgentLeavesAFormerPrimary(t *testing.T) {
 	}
 	db := open(t, strings.Replace(dsn, address, fmt.Sprint("127.0.0.1:", promoted.Port), 1))
 	commit := func(t *testing.T, a *database, id string) {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute) // for all attempts, so no timeout discards a connection
+		// All attempts share one long timeout, so that no connection is discarded merely because an attempt timed out.
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		eventually(t, func() error {
 			_, err := a.Finish(ctx, finishCall(id, participant.PhaseCommit))

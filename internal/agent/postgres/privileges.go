@@ -19,7 +19,7 @@ const (
 
 const schemaAdvice = "have an administrator run the output of `assent schema postgres --role ROLE` in this database"
 
-// privilegeHint returns the cure for an agent that cannot start because its role may not create or use its tables.
+// privilegeHint returns advice for an agent that cannot start because its role may not create or use its tables.
 func privilegeHint(err error) string {
 	creating, state := strings.Contains(err.Error(), "create tables"), sqlState(err)
 	switch {
@@ -31,7 +31,7 @@ func privilegeHint(err error) string {
 	return ""
 }
 
-// tableWarnings reports that the agent could not create its missing tables.
+// tableWarnings returns a warning if the agent's tables are missing, and its role may not create them.
 func (d *database) tableWarnings(ctx context.Context) ([]string, error) {
 	var usable bool
 	err := d.pool.QueryRow(ctx, `SELECT bool_and(to_regclass(name) IS NOT NULL) OR has_schema_privilege(current_schema(), 'CREATE') IS TRUE
@@ -42,8 +42,8 @@ func (d *database) tableWarnings(ctx context.Context) ([]string, error) {
 	return []string{"the agent's tables are missing, and this role may not create them: " + schemaAdvice}, nil
 }
 
-// privilegeCheck returns a check of the role's privileges for a statement. The server tests them for EXPLAIN, which runs
-// nothing, but not when it only parses.
+// privilegeCheck returns a check of the role's privileges for a statement. The server tests privileges for EXPLAIN,
+// which runs nothing, but not when it only parses a statement.
 func (d *database) privilegeCheck(lockTimeout time.Duration) sqlagent.CheckFunc {
 	milliseconds := strconv.AppendInt(nil, max(lockTimeout.Milliseconds(), 1), 10)
 	return func(ctx context.Context, s *sqlagent.Statement) error {

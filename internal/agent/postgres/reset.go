@@ -19,7 +19,8 @@ const needsReset = "assent to clean"
 const resetTimeout = 10 * time.Second
 
 const (
-	// loginSettings restores what RESET ALL leaves as it is, and the agent's encoding.
+	// loginSettings resets the session's user and role, which RESET ALL leaves unchanged, and restores the
+	// agent's encoding.
 	loginSettings = `set_config('session_authorization', NULL, false), set_config('role', NULL, false),
 		set_config('client_encoding', 'UTF8', false)`
 	resetLogin = `SELECT WHERE num_nulls(` + loginSettings + `) < 0`
@@ -40,7 +41,8 @@ func resetSession(conn *pgx.Conn) bool {
 	defer cancel()
 	if pooled := sharedSessionOf(pg); pooled != nil { // see shared_session.go
 		pooled.names.refresh(ctx, pg)
-		return pg.Exec(ctx, releaseLocks).Close() == nil // a rollback keeps them, and they would block other branches
+		// Session-level advisory locks survive a rollback, and would block other branches.
+		return pg.Exec(ctx, releaseLocks).Close() == nil
 	}
 	return pg.Exec(ctx, resetAll+`; CLOSE ALL; UNLISTEN *; `+releaseLocks+`; DISCARD TEMP`).Close() == nil
 }

@@ -12,13 +12,13 @@ import (
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
 )
 
-// The statements here keep the calls that share a session apart, as if each had its own. Some are left out in a database
-// whose schema cannot need them. The settings are reset after all hand-written SQL, because any function or trigger can
-// change them.
+// The statements here isolate the calls that share a session, as if each call had its own session. Some statements are
+// left out in a database whose schema cannot need them. The settings are reset after all hand-written SQL, because any
+// function or trigger can change them.
 
 // forgetKeys makes currval and lastval fail instead of returning a key that earlier work has generated in the session.
-// It also wastes the values that the session has cached, so where sequences cache any, it precedes only work that
-// is known to call them.
+// It also discards the sequence values that the session has cached. So if schemaFacts.keepsKeys is set, forgetKeys
+// precedes only work whose text calls currval or lastval.
 const forgetKeys = `DISCARD SEQUENCES`
 
 var (
@@ -28,21 +28,24 @@ var (
 
 // schemaFacts is what is known of a database's schema. The zero value is always safe.
 type schemaFacts struct {
-	// If noDeferrable is outdated, the commit still checks the new constraint. If that fails, the calls run alone.
+	// noDeferrable is true if the database has no deferrable constraint. If such a constraint has been added since, the
+	// group's commit still checks it. If the commit fails, the calls run alone.
 	noDeferrable bool
 	keepsKeys    bool // a sequence caches values, and no function, column default or view calls currval or lastval
 	runsBlocks   bool // the role may run DO
 	readAt       time.Time
 }
 
-// forgetsKeysAt reports whether forgetKeys must precede steps[i], as the first of a phase or of its rehearsal.
+// forgetsKeysAt reports whether forgetKeys must precede steps[i]. Only the first step of a phase or of a
+// rehearsal can need it.
 func (f schemaFacts) forgetsKeysAt(steps []sqlagent.Step, i int) bool {
 	beginsPhase := !steps[i].Control && (i == 0 || steps[i-1].Control)
 	return beginsPhase && slices.ContainsFunc(steps, mayReadKeys) &&
 		(!f.keepsKeys || slices.ContainsFunc(steps, sqlagent.Step.ReadsGeneratedKey))
 }
 
-// mayReadKeys is false for declared changes that run neither a trigger nor a column's default.
+// mayReadKeys reports whether a step may call currval or lastval. It is false for declared changes that run neither a
+// trigger nor a column's default.
 func mayReadKeys(step sqlagent.Step) bool {
 	inserts := func(s sqlagent.Statement) bool { return strings.HasPrefix(s.SQL, "INSERT") }
 	return !step.Control && (!step.Contained || slices.ContainsFunc(step.Statements, inserts))
@@ -79,7 +82,8 @@ const (
 		UNION ALL SELECT FROM pg_catalog.pg_attrdef WHERE adbin::text ~ ` + callsKeyReader + `
 		UNION ALL SELECT FROM pg_catalog.pg_rewrite WHERE oid >= 16384 AND ev_action::text ~ ` + callsKeyReader + `),
 		EXISTS (SELECT FROM pg_catalog.pg_language WHERE lanname = 'plpgsql' AND has_language_privilege(oid, 'USAGE'))`
-	// callsKeyReader matches a stored expression. Unlike pg_get_expr, that waits for no table's lock.
+	// callsKeyReader is a pattern for a stored expression that calls currval or lastval. Matching the stored form
+	// avoids pg_get_expr, which can wait for a table's lock.
 	callsKeyReader = `(SELECT format(':funcid (%s|%s) ', 'pg_catalog.currval'::regproc::oid, 'pg_catalog.lastval'::regproc::oid))`
 
 	schemaFactsLifetime = 10 * time.Second
@@ -96,7 +100,8 @@ func (c *schemaCache) current() schemaFacts {
 	return schemaFacts{}
 }
 
-// refreshed returns recent facts. pg must not be in a transaction, because its role may be unable to read the catalog.
+// refreshed returns recent facts. pg must not be in a transaction, because the query would abort that transaction if
+// the role cannot read the catalog.
 func (c *schemaCache) refreshed(ctx context.Context, pg *pgconn.PgConn) schemaFacts {
 	if f := c.current(); !f.readAt.IsZero() {
 		return f

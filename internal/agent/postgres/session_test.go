@@ -46,7 +46,7 @@ func roles(t *testing.T, b *fixture) {
 		c := prepareCall(newID(), op(tenant, `{"sql":"SELECT balance FROM account"}`))
 		vote(t, a, c, "read_only", "")
 		mustExec(t, db, `GRANT ALL ON ALL TABLES IN SCHEMA public TO tenant`)
-		id = newID() // changed by a trigger, on the fast path
+		id = newID() // a trigger changes the role, on the fast path
 		vote(t, a, prepareCall(id, op(`{"sql":"UPDATE account SET balance = 5 WHERE id = 7"}`)), "yes", "")
 		finish(t, a, id, end.phase, end.outcome)
 		mustExec(t, db, `REVOKE ALL ON ALL TABLES IN SCHEMA public FROM tenant`)

@@ -20,9 +20,9 @@ import (
 //
 // Only reservations need RESET ALL, between the calls of a group and in rehearsals.
 
-// watchedSettings decide what a statement means, so one branch must not leave them to the next, or to the application.
-// The timeouts are missing because the agent's own local values hide those of the session. The role comes last, because
-// it may lack the privilege to set others.
+// watchedSettings decide what a statement means, so one branch must not pass its values on to the next, or to the
+// application. The timeouts are not listed, because the agent's own local values hide those of the session. The role
+// comes last, because the restored role may lack the privilege to change the other settings.
 var (
 	watchedSettings = []string{
 		"search_path", "TimeZone", "DateStyle", "IntervalStyle", "extra_float_digits", "bytea_output", "lc_monetary", "lc_numeric",
@@ -33,8 +33,8 @@ var (
 )
 
 const (
-	// readSettings returns two SQL literals: the watched settings, and all that must be set again after RESET ALL. Its
-	// arguments are the watched names, and whether to read pg_settings, which is slow.
+	// readSettings returns two SQL literals: the watched settings, and all settings that must be set again after RESET
+	// ALL. Its arguments are the watched names, and whether to read pg_settings, which is slow.
 	readSettings = `WITH watched AS (
 			SELECT name, coalesce(current_setting(name, true), '') AS setting, position
 			FROM unnest('{%s}'::text[]) WITH ORDINALITY AS n (name, position)
@@ -56,9 +56,9 @@ const sharedSessionKey = "assent shared session"
 type sharedSession struct {
 	names *customSettings
 
-	tx             *sql.Tx // the transaction to which the statements belong
+	tx             *sql.Tx // the transaction for which the two statements below were built
 	restoreWatched string
-	restoreAll     string // complete only if it was asked for
+	restoreAll     string // complete only if readSettings was called with all
 }
 
 // watchSharedSession prepares a new connection, if it goes through a pooler.
@@ -75,7 +75,8 @@ func sharedSessionOf(pg *pgconn.PgConn) *sharedSession {
 	return s
 }
 
-// readSettings runs the statements in prefix, and reads the settings. If all is set, the result restores them after RESET ALL.
+// readSettings runs the statements in prefix, and reads the settings. If all is set, the result is a statement that
+// restores the settings after RESET ALL.
 func (s *sharedSession) readSettings(ctx context.Context, pg *pgconn.PgConn, prefix string, all bool) (restore string, err error) {
 	names := strings.Join(slices.Concat(watchedSettings, s.names.list(), roleSettings), ",")
 	results, err := pg.Exec(ctx, prefix+fmt.Sprintf(readSettings, names, all)).ReadAll()
@@ -100,7 +101,8 @@ func noteSettings(ctx context.Context, tx *sql.Tx, pg *pgconn.PgConn, all bool) 
 	return nil
 }
 
-// restoreBeforeEnd returns what to append to the last statement of tx. Its deferred triggers must have run by then.
+// restoreBeforeEnd returns the SQL that cleans up a shared session, to be appended to the last statement of tx. The
+// transaction's deferred triggers must have run by then.
 func restoreBeforeEnd(tx *sql.Tx, pg *pgconn.PgConn) string {
 	if s := sharedSessionOf(pg); s != nil && s.tx == tx {
 		return "; " + s.restoreWatched + "; " + releaseLocks
@@ -108,8 +110,9 @@ func restoreBeforeEnd(tx *sql.Tx, pg *pgconn.PgConn) string {
 	return ""
 }
 
-// cleanSharedSession ends the work of a branch, because a pooler passes the session to other clients as soon as the
-// transaction ends. Only one that commits in one phase can have temporary objects: the server prepares no other.
+// cleanSharedSession cleans up the session at the end of a branch's work, because a pooler passes the session to other
+// clients as soon as the transaction ends. Only a branch that commits in one phase can have temporary objects, because
+// the server does not prepare a transaction that has used any.
 func cleanSharedSession(ctx context.Context, tx *sql.Tx, onePhase bool) error {
 	return onCleanSession(ctx, tx, func(ctx context.Context, conn *pgx.Conn) error {
 		pg := conn.PgConn()

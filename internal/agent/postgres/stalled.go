@@ -16,7 +16,7 @@ const (
 )
 
 // applicationPrefix begins the default application_name of every agent. Sessions with other names are left alone,
-// because an application's COPY looks the same.
+// because an application's COPY looks like a stalled request.
 const applicationPrefix = "assent agent "
 
 // endStalledSessions ends the sessions in which an agent has begun a request and not finished it for the given time.

@@ -47,7 +47,8 @@ func stalledSessionsAreEnded(t *testing.T, b *fixture) {
 	stalled("shop")
 }
 
-// The server reports this in the same class as a lock timeout, which proves nothing about a statement.
+// The server rejects an update of this view with the SQLSTATE class of a lock timeout. Unlike a lock timeout, that
+// error must count as a rejection of the statement.
 func updateOfViewIsRejected(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	if _, err := open(t, dsn).ExecContext(t.Context(), `CREATE VIEW total AS SELECT count(*) AS n FROM effect`); err != nil {

@@ -37,7 +37,7 @@ func agentObjectIn(sql string) string {
 	return ""
 }
 
-// mayNameAgentObject is a cheap filter. It reports whether sql contains "assent_" in any case.
+// mayNameAgentObject is a cheap filter. It reports whether sql contains "assent_" in any letter case.
 func mayNameAgentObject(sql string) bool {
 	const prefix = "assent"
 	for at := len(prefix); at < len(sql); at++ {

@@ -107,7 +107,7 @@ func TestTLSEncryptsSessionsAndVerifiesTheServer(t *testing.T) {
 	start(t, dsn("verify-ca", ours.file), nil)
 }
 
-// presents reports whether the server presents the certificate to new sessions.
+// presents returns an error unless the server presents the certificate to new sessions.
 func presents(ctx context.Context, c *pgtest.Cluster, cert []byte) error {
 	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", fmt.Sprintf("127.0.0.1:%d", c.Port))
 	if err != nil {

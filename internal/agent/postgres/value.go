@@ -92,8 +92,8 @@ func hexBytes(v []byte) string {
 }
 
 // arguments returns the statement's parameters in text format. A JSON array becomes a PostgreSQL array if the
-// parameter has an array type, and otherwise stays JSON. Only the server knows the parameter's type, so it is
-// queried if kinds is nil.
+// parameter has an array type, and otherwise stays JSON. Only the server knows the parameter's type, so the server
+// is queried if kinds is nil.
 func arguments(ctx context.Context, conn *pgx.Conn, s *sqlagent.Statement, kinds []uint32) ([][]byte, error) {
 	values := make([][]byte, len(s.Args))
 	for i, raw := range s.Args {

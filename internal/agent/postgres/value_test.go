@@ -71,7 +71,7 @@ func TestByteaIsAlwaysReturnedAsHex(t *testing.T) {
 	}
 }
 
-// A JSON array is an array for a parameter that takes one, and JSON for any other.
+// A JSON array becomes a PostgreSQL array if its parameter has an array type, and otherwise stays JSON.
 func arrays(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	a, db := start(t, dsn, nil), open(t, dsn)

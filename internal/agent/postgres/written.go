@@ -11,7 +11,8 @@ import (
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
 )
 
-// describeTable takes no lock on the table. A CHECK counts also if it is that of a partition, or of a column's domain.
+// describeTable is the query for a sqlagent.Table. It takes no lock on the table. HasCheck includes the constraints of
+// the table's partitions, and of its columns' domains.
 const describeTable = `SELECT n.nspname, c.relname, c.relkind = 'v',
 	EXISTS (SELECT FROM pg_catalog.pg_constraint k WHERE k.contype = 'c' AND (k.conrelid = c.oid
 		OR k.conrelid IN (SELECT inhrelid FROM pg_catalog.pg_inherits WHERE inhparent = c.oid)
@@ -45,7 +46,8 @@ func (d *database) writtenTables(ctx context.Context, s *sqlagent.Statement) (ta
 	return tables, nil
 }
 
-// writtenColumns is the agent's sqlagent.ColumnsFunc. The transaction's locks show what it has written in any way.
+// writtenColumns is the agent's sqlagent.ColumnsFunc. The transaction's locks show which tables it has written,
+// directly or indirectly.
 func writtenColumns(ctx context.Context, tx *sql.Tx, _ []sqlagent.Table, _ bool) ([]sqlagent.Column, error) {
 	return sqlagent.QueryColumns(ctx, tx, `SELECT n.nspname, c.relname, a.attname, k.oid IS NOT NULL
 		FROM pg_catalog.pg_class c
