@@ -35,7 +35,7 @@ func (d *database) tableReader(lockTimeout time.Duration) sqlagent.SchemaFunc {
 // tableReading collects a table's description from information_schema.
 type tableReading struct {
 	*session
-	table        *change.Table // nil if there is none
+	table        *change.Table // nil if the table does not exist
 	schema, name string        // as literals
 }
 
@@ -60,7 +60,7 @@ func (r *tableReading) read(ctx context.Context, name change.TableName) error {
 }
 
 // rows runs a query in which {schema} and {table} stand for the table's names. MariaDB only warns about a table that it
-// could not open, and leaves out its rows.
+// could not open, and leaves that table out of the result. Such a warning is returned as an error.
 func (r *tableReading) rows(ctx context.Context, query string) ([][]string, error) {
 	rows, err := r.query(ctx, strings.NewReplacer("{schema}", r.schema, "{table}", r.name).Replace(query))
 	if err != nil || !r.mariaDB {
@@ -157,7 +157,8 @@ func enumLabels(columnType string) (labels []string) {
 	return labels
 }
 
-// readClockZone also tests the clock in six months, because a zone may differ from UTC only in summer.
+// readClockZone sets ClockZone unless the session's zone is UTC. It also tests a time six months ahead, because a zone
+// may differ from UTC only in summer.
 func (r *tableReading) readClockZone(ctx context.Context) error {
 	rows, err := r.query(ctx, `SELECT IF(@@time_zone = 'SYSTEM', @@system_time_zone, @@time_zone)
 		FROM (SELECT UTC_TIMESTAMP() + INTERVAL 6 MONTH AS later) clock
@@ -168,7 +169,8 @@ func (r *tableReading) readClockZone(ctx context.Context) error {
 	return err
 }
 
-// constrain returns the table's last constraint, after adding one unless that has the given kind and name.
+// constrain returns the table's last constraint if it has the given kind and name. Otherwise it appends and returns
+// a new constraint.
 func (r *tableReading) constrain(kind change.ConstraintKind, name string) *change.Constraint {
 	all := &r.table.Constraints
 	if n := len(*all); n == 0 || (*all)[n-1].Kind != kind || (*all)[n-1].Name != name {
@@ -177,8 +179,8 @@ func (r *tableReading) constrain(kind change.ConstraintKind, name string) *chang
 	return &(*all)[len(*all)-1]
 }
 
-// unescape undoes the extra level of escapes with which MySQL stores an expression. It also stores each byte of its UTF-8
-// as a character of Latin-1.
+// unescape undoes the extra level of escapes with which MySQL stores an expression. MySQL also stores each byte of the
+// expression's UTF-8 as a Latin-1 character, which unescape undoes too.
 func (r *tableReading) unescape(expression string) string {
 	if r.mariaDB {
 		return expression
@@ -234,16 +236,17 @@ func (r *tableReading) readMariaDBChecks(ctx context.Context) error {
 	r.table.Constraints = append(r.table.Constraints, checks...)
 	for i, c := range r.table.Columns {
 		makesJSON := func(check change.Constraint) bool { return check.Expression == "json_valid(`"+c.Name+"`)" }
-		if slices.ContainsFunc(checks, makesJSON) { // its JSON is text with this constraint
+		if slices.ContainsFunc(checks, makesJSON) { // MariaDB's JSON type is text with this constraint
 			r.table.Columns[i].Kind = change.JSON
 		}
 	}
 	return err
 }
 
-// requireAllColumns fails if information_schema would hide a column, which may be generated from one that is changed.
+// requireAllColumns fails if information_schema would hide a column from the account. A hidden column may be generated
+// from a column that an operation changes.
 func (r *tableReading) requireAllColumns(ctx context.Context) error {
-	if r.mariaDB { // mariaDBChecks fails then
+	if r.mariaDB { // mariaDBChecks fails for such an account
 		return nil
 	}
 	_, err := r.query(ctx, "SELECT * FROM "+quoteTable(r.table.Schema, r.table.Name)+" LIMIT 0")
@@ -283,7 +286,8 @@ func (r *tableReading) readForeignKeys(ctx context.Context) error {
 	return err
 }
 
-// readParentPrivileges sets ParentIsReadable. Unlike a query of the parent, information_schema does not wait for its locks.
+// readParentPrivileges sets ParentIsReadable. Unlike a query of the parent, information_schema does not wait for
+// the parent's locks.
 func (r *tableReading) readParentPrivileges(ctx context.Context) error {
 	literal := func(text string) string { return string(appendString(nil, []byte(text))) }
 	for i, k := range r.table.Constraints {
@@ -324,10 +328,10 @@ func (r *tableReading) readTriggers(ctx context.Context) error {
 			Name: row[0], OnUpdate: strings.Contains(row[1], "UPDATE"), OnInsertOrDelete: row[1] != "UPDATE",
 		})
 	}
-	if err != nil || len(rows) > 0 || r.mariaDB { // MariaDB lists them for any account that may write the table
+	if err != nil || len(rows) > 0 || r.mariaDB { // MariaDB lists triggers for any account that may write the table
 		return err
 	}
-	grants, err := r.query(ctx, `SHOW GRANTS`) // unlike information_schema, it includes those of active roles
+	grants, err := r.query(ctx, `SHOW GRANTS`) // unlike information_schema, this includes the grants of active roles
 	r.table.HidesTriggers = !slices.ContainsFunc(grants, func(row []string) bool { return grantsTrigger(row[0], r.table) })
 	return err
 }

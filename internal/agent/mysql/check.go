@@ -30,7 +30,8 @@ func (d *database) statementCheck(lockTimeout time.Duration) sqlagent.CheckFunc 
 	}
 }
 
-// inspectSchema runs f with bounded waits for tables. It wraps sqlagent.ErrUnchecked in an error that may pass by itself.
+// inspectSchema runs f with bounded waits for table locks. It wraps sqlagent.ErrUnchecked in an error that
+// may be temporary.
 func (d *database) inspectSchema(ctx context.Context, lockTimeout time.Duration, f func(*session) error) error {
 	limit := fmt.Sprintf(`SET @assent_lock_wait_timeout = @@session.lock_wait_timeout, @@session.lock_wait_timeout = %d`,
 		lockTimeout/time.Second)
@@ -50,7 +51,7 @@ func (d *database) inspectSchema(ctx context.Context, lockTimeout time.Duration,
 	return err
 }
 
-// rejectsStatement reports whether a branch would get a no vote that is not retryable for err.
+// rejectsStatement reports whether err would give a branch a no vote that is not retryable.
 func rejectsStatement(err error) bool {
 	var no interface{ Refused() (retryable bool) }
 	return errors.As(classify(err), &no) && !no.Refused()
@@ -90,7 +91,8 @@ func (s *Settings) CheckOperations(ctx context.Context, log *slog.Logger) (repor
 
 const grantAdvice = "the account needs CREATE, SELECT, INSERT, UPDATE and DELETE on the agent's tables, whose names begin with assent_"
 
-// cannotCreateTables reports whether the account sees no table of some name that the agent needs, and may not create it.
+// cannotCreateTables reports whether one of the agent's tables is missing or hidden from the account, and the account
+// may not create it.
 func (d *database) cannotCreateTables(ctx context.Context) bool {
 	for _, table := range []string{"assent_outcome", "assent_watermark", "assent_cluster"} {
 		var exists bool
@@ -125,5 +127,5 @@ func (d *database) DisabledOperations() map[string]string {
 	return d.worker.catalog.DisabledOperations()
 }
 
-// UnsafeOperations is included there too.
+// UnsafeOperations is included in the listing of prepared branches.
 func (d *database) UnsafeOperations() map[string]string { return d.worker.catalog.UnsafeOperations() }

@@ -13,8 +13,8 @@ func quoteTable(schema, table string) string {
 }
 
 // mariaDBChecks returns a table's CHECK constraints. MariaDB's information_schema silently omits them if the account's
-// privileges were granted on the table instead of its database. The server denies this to an account that has
-// privileges only on columns.
+// privileges were granted on the table instead of its database. The server denies SHOW CREATE TABLE to an account that
+// has privileges only on columns.
 func (s *session) mariaDBChecks(ctx context.Context, schema, table string) ([]change.Constraint, error) {
 	row, err := s.queryRow(ctx, `SET STATEMENT sql_mode = '', sql_quote_show_create = 1 FOR SHOW CREATE TABLE `+quoteTable(schema, table))
 	if err != nil {
@@ -23,15 +23,16 @@ func (s *session) mariaDBChecks(ctx context.Context, schema, table string) ([]ch
 	return checksIn(row[1]), nil
 }
 
-// checksIn returns the CHECK constraints in the output of SHOW CREATE TABLE. That of a column has the column's name.
+// checksIn returns the CHECK constraints in the output of SHOW CREATE TABLE. A constraint in a column's definition is
+// named after the column.
 func checksIn(definition string) (checks []change.Constraint) {
-	ts, _ := tokenize(definition) // the server prints what the default sql_mode reads
+	ts, _ := tokenize(definition) // the server's output is valid under the default sql_mode
 	name := ""
 	for i := 0; i < len(ts); i++ {
 		switch t := ts[i]; {
 		case t.kind == tokenName && ts.at(i-1).is("(", ",", "CONSTRAINT"):
 			name = t.text
-		case t.is("(") && name != "": // a default or a generated value, whose names are not those of a definition
+		case t.is("(") && name != "": // skip a default or generated value, whose names do not begin a definition
 			i = ts.closing(i)
 		case t.is("CHECK") && ts.at(i+1).is("("):
 			end := min(ts.closing(i+1), len(ts)-1)

@@ -189,7 +189,8 @@ func (d *dsn) readParameters(parameters url.Values) error {
 			}
 		default:
 			if name == "time_zone" || !slices.Contains(ignoredParameters, key) {
-				// With a password among the parameters, an unknown name may be the part of it after an &.
+				// With a password among the parameters, an unknown name may be the part of the password after an &. An
+				// error must then not quote the name.
 				err = d.setVariable(name, value, !parameters.Has("password"))
 			}
 		}

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// engineCheckTTL is how long a table that passed is not looked up again.
+	// engineCheckTTL is how long a table's successful check is cached.
 	engineCheckTTL    = 5 * time.Second
 	maxCheckedTargets = 4096
 )
@@ -43,7 +43,7 @@ func (c *engineCheck) check(ctx context.Context, s *session, targets []target) e
 		if err != nil {
 			return err
 		}
-		if exists { // otherwise it may yet be created with any engine
+		if exists { // a missing table may yet be created with any engine
 			c.pass(t)
 		}
 	}
@@ -105,7 +105,7 @@ func (c *engineCheck) followTarget(ctx context.Context, s *session, t target, pa
 		if err != nil || len(views) == 0 {
 			return false, err
 		}
-		definition, _ := tokenize(views[0][0]) // a definition may use what a payload may not
+		definition, _ := tokenize(views[0][0]) // a view may use syntax that is forbidden in a payload
 		return true, follow(viewTargets(definition, t.events), fmt.Sprintf("view %q", t.table))
 	case engine != "" && !strings.EqualFold(engine, "InnoDB"):
 		alternative := ", or only read it in a subquery"

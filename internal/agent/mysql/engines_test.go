@@ -75,7 +75,7 @@ func TestNontransactionalWriteIsReported(t *testing.T) {
 	f.expect("SELECT sum(balance) FROM account", "395")
 }
 
-// Aria rejects the savepoint by which the agent detects such writes.
+// Aria rejects the savepoint by which the agent detects writes that cannot be rolled back.
 func TestWriteToAriaTableIsReported(t *testing.T) {
 	f := newFixture(t)
 	if !f.server.MariaDB {

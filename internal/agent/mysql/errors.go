@@ -105,7 +105,7 @@ func classify(err error) error {
 
 // unreachable reports whether an error at startup means that the database is temporarily unavailable.
 func unreachable(err error) bool {
-	// until a switchover or a restore has ended
+	// These errors last only until a switchover or a restore has ended.
 	if errors.Is(err, agentlink.ErrReadOnly) || isReadOnly(err) || errors.Is(err, agentlink.ErrIncomplete) {
 		return true
 	}

@@ -73,5 +73,5 @@ func (s *session) mayRun(ctx context.Context, texts ...string) error {
 // ExposedOperations is included in the listing of prepared branches.
 func (d *database) ExposedOperations() map[string]string { return d.worker.catalog.ExposedOperations() }
 
-// Incidents is included there too.
+// Incidents is included in the listing of prepared branches.
 func (d *database) Incidents() map[string]string { return d.worker.catalog.Incidents() }

@@ -142,7 +142,7 @@ var scenarios = map[string]scenario{
 func atEveryStep(f *fixture, p *proxy, deliver bool, run scenario, a func() *testAgent) {
 	f.Helper()
 	for step := 1; ; step++ {
-		a().write(withdraw(1, 0), insertEffect("warm")) // so that the steps are the branch's, not those of connecting
+		a().write(withdraw(1, 0), insertEffect("warm")) // connect first, so that only the branch's requests count
 		id, before := newID(), p.cuts.Load()
 		p.cutAt(step, deliver)
 		effects := run(a, id)

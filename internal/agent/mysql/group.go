@@ -15,11 +15,12 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// These bound one request of a group. The server cannot bound a lock wait below a second, so the killer does.
+// These limits apply to one request of a group. The server's lock timeout cannot be less than a second, so the
+// killer enforces them.
 const (
 	groupPatience     = 100 * time.Millisecond
-	callPatience      = 2 * time.Millisecond   // more for each call
-	statementPatience = 500 * time.Microsecond // instead, for each statement of a larger call
+	callPatience      = 2 * time.Millisecond   // added for each call
+	statementPatience = 500 * time.Microsecond // added for each statement of a call instead, if that is more
 	lockPatience      = 200 * time.Millisecond // for key locks, which the group of another instance may hold
 	// lookupPatience is for looking up tables, which takes several round trips and waits for no row.
 	lookupPatience = time.Second
@@ -81,13 +82,15 @@ func (e *engine) RunAlone(
 		results, err = e.worker.run(ctx, s, &participant.Branch{}, operations)
 		return err
 	})
-	if errors.Is(err, errStatementTimeout) && steps[0].Optional && e.lockTimeout >= e.worker.killer.timeout { // every lock wait ends this way
+	if errors.Is(err, errStatementTimeout) && steps[0].Optional && e.lockTimeout >= e.worker.killer.timeout {
+		// With these settings, every lock wait ends in a statement timeout.
 		return nil, sqlagent.Conflict(sqlagent.ClassLockTimeout, "%v", err)
 	}
 	return results, sqlagent.WithCause(classify(err), err)
 }
 
-// A deadlock ends the transaction. Without autocommit, nothing that follows can then commit by itself.
+// groupSession sets up the session for groups. It turns autocommit off, because a deadlock ends the transaction, and
+// the statements that follow must not commit by themselves.
 const groupSession = `SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED;
 	SET autocommit = 0, innodb_lock_wait_timeout = 1, lock_wait_timeout = 1, @assent_wait_timeout = @@session.wait_timeout`
 
@@ -101,7 +104,8 @@ type groupTx struct {
 	begin   string // the statements that begin the transaction, until they are sent
 	tries   int
 
-	// An optimistic transaction saves a round trip by adding its key locks to begin. If they fail, nothing else has run.
+	// An optimistic transaction saves a round trip by adding its key locks to begin. If locking fails,
+	// nothing else has run.
 	optimistic   bool
 	locksInBegin bool
 }
@@ -172,7 +176,8 @@ func (tx *groupTx) Try(ctx context.Context, rows []agentlink.Statement, work []*
 	for i, w := range work {
 		var err error
 		if operations[i], err = tx.worker.parseSteps(w.Steps); err != nil {
-			return errors.New(err.Error()) // it is no vote, because the branch may have an earlier one
+			// err is not wrapped. It must not count as a vote, because the branch may have voted earlier.
+			return errors.New(err.Error())
 		}
 		joinable = joinable && canJoin(w, operations[i])
 	}
@@ -204,7 +209,7 @@ func (tx *groupTx) Try(ctx context.Context, rows []agentlink.Statement, work []*
 	}
 	if sent {
 		if err := tx.undo(ctx, savepoint, failure); err != nil { // as after a deadlock
-			if locks { // the request may not have got past them
+			if locks { // the request may have failed while taking its key locks
 				err = fmt.Errorf("%w: %w", sqlagent.ErrKeyLocks, err)
 			}
 			return fmt.Errorf("%w: %w", sqlagent.ErrGroupLost, err)
@@ -229,13 +234,15 @@ func patienceFor(work []*sqlagent.Work) time.Duration {
 	return patience
 }
 
-// checkEngines has its own time limit, or a distant server's lookups would make a call seem blocked.
+// checkEngines checks the storage engines of the operations' tables. It has its own time limit. Otherwise the lookups
+// on a distant server would make a call seem blocked.
 func (tx *groupTx) checkEngines(ctx context.Context, operations []*operation) error {
 	var failure error
 	tx.killer.timeout = lookupPatience
 	err := tx.killer.limit(ctx, tx.session, func(ctx context.Context) error {
 		if failure = tx.worker.checkEngines(ctx, tx.session, operations); failure != nil {
-			return errors.New(failure.Error()) // it is no vote, because the branch may have an earlier one
+			// failure is not wrapped. It must not count as a vote, because the branch may have voted earlier.
+			return errors.New(failure.Error())
 		}
 		return nil
 	})
@@ -246,7 +253,8 @@ func (tx *groupTx) checkEngines(ctx context.Context, operations []*operation) er
 }
 
 // Commit implements sqlagent.GroupTx. If a trigger or function has changed a setting, later calls may have run under
-// it, so all run again alone. That also reports a write that cannot be undone.
+// that setting. Commit then fails, so that all calls run again alone. The same applies to a write that cannot be
+// undone, which is reported when its call runs alone.
 func (tx *groupTx) Commit(ctx context.Context, closing []agentlink.Statement) error {
 	s := tx.session
 	if tx.begin != "" { // no call has run
@@ -261,7 +269,8 @@ func (tx *groupTx) Commit(ctx context.Context, closing []agentlink.Statement) er
 	if !hasCode(err, codeSubqueryRows) {
 		return err
 	}
-	// A warning may be harmless. If it was a closing statement that failed, the second attempt fails too.
+	// The quick inspection may have failed on a harmless warning, so inspect the session fully, and try again. If it
+	// was a closing statement that failed, the second attempt fails too.
 	killed := s.tainted
 	s.tainted = false
 	if _, err := s.inspect(ctx, false); s.tainted {

@@ -48,8 +48,8 @@ func (s mergedStatement) counted() (text string, rows int64) {
 	return countedTest(text), 1
 }
 
-// undo rolls a failed request back to its savepoint. If a merged statement has skipped rows, the same request finds out
-// which, so that only their calls run apart.
+// undo rolls a failed request back to its savepoint. If a merged statement has skipped rows, the request with the
+// rollback also finds out which rows. Only the calls on those rows are then excluded from merging.
 func (tx *groupTx) undo(ctx context.Context, savepoint string, failure error) error {
 	s, skipped := errors.AsType[*skippedError](failure)
 	if !skipped {
@@ -65,9 +65,9 @@ func (tx *groupTx) undo(ctx context.Context, savepoint string, failure error) er
 		accepted = append(accepted, int(position))
 		return nil
 	})
-	if len(accepted) == len(s.Rows) { // the cause was in the work that is now undone
+	if len(accepted) == len(s.Rows) { // all rows pass now, so the cause was in the work that has been undone
 		accepted = nil
 	}
-	_ = s.Skipped(accepted) // the caller has its error
+	_ = s.Skipped(accepted) // the caller already has an error to return
 	return errors.Join(err, rows.Close())
 }

@@ -65,8 +65,8 @@ func (tx *groupTx) onlyCounts(work []*sqlagent.Work, operations [][]*operation) 
 	return true
 }
 
-// runCounted runs calls in one request that returns no rows. That costs less than runJoined, but its errors do not
-// identify a statement. It skips the implied queries: a call that fails here runs again by itself, with all its statements.
+// runCounted runs calls in one request that returns no rows. It is cheaper than runJoined, but its errors do not identify
+// a statement. It skips the implied queries: a call that fails here runs again by itself, with all its statements.
 func (tx *groupTx) runCounted(
 	ctx context.Context, begin string, rows []agentlink.Statement, work []*sqlagent.Work, operations [][]*operation,
 ) error {
@@ -85,7 +85,7 @@ func (tx *groupTx) runCounted(
 		text, expected[i] = s.counted()
 		texts = append(texts, text)
 	}
-	var positions []int // in texts, of the statements of the rest
+	var positions []int // the index in texts of each statement that is not merged
 	for i, call := range operations {
 		if !slices.Contains(rest, work[i]) {
 			continue
@@ -141,7 +141,8 @@ func countedTest(query string) string {
 	return "SELECT 1 INTO @assent_check FROM " + query[len(testPrefix):]
 }
 
-// endCall appends what must follow the statements of a call: a trigger of the next could read its generated key.
+// endCall appends forgetKey after a call that inserts. Otherwise a trigger of the next call could read this
+// call's generated key.
 func endCall(texts []string, operations []*operation) []string {
 	if slices.ContainsFunc(operations, (*operation).inserts) {
 		return append(texts, forgetKey)
@@ -183,13 +184,14 @@ func (tx *groupTx) runJoined(
 	for remaining == nil {
 		remaining = sets.NextResultSet()
 	}
-	if errors.Is(remaining, io.EOF) { // otherwise a rehearsal may not have been undone
+	if errors.Is(remaining, io.EOF) { // after any other error, a rehearsal may not have been undone
 		remaining = nil
 	}
 	return cmp.Or(err, remaining, rows.Close())
 }
 
-// readJoined reads the results of runJoined, of which the first is current. It begins with those for the outcome rows.
+// readJoined reads the result sets of runJoined. sets must be positioned at the first set. The row counts of the
+// statements for the outcome rows come first, and own is the number of those statements.
 func (tx *groupTx) readJoined(sets driver.RowsNextResultSet, own int, work []*sqlagent.Work, operations [][]*operation) error {
 	readCount := func(into *int64) error {
 		return eachRow(sets, func(values []driver.Value) error {

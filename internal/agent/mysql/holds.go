@@ -32,11 +32,11 @@ const createHolds = `CREATE TABLE IF NOT EXISTS assent_v1_hold (
 	KEY hold_used (used_by)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC`
 
-// expirySettings is for a session of expiryPool, because the variables outlast a transaction.
+// expirySettings may be used only in a session of expiryPool, because the variables outlast a transaction.
 var expirySettings = fmt.Sprintf(`SET innodb_lock_wait_timeout = 1, lock_wait_timeout = 1, wait_timeout = %.0f`,
 	sqlagent.GroupIdleLimit.Seconds())
 
-// expiryPool closes its connection before the server would.
+// expiryPool returns the pool for expiry. The pool closes an idle connection before the server's wait_timeout would.
 func expiryPool(c connector) *sql.DB {
 	db := sql.OpenDB(c)
 	db.SetConnMaxIdleTime(time.Second)
@@ -94,5 +94,5 @@ func (s *session) holdsState(ctx context.Context, create bool) (sqlagent.TableSt
 // OverdueHolds is included in the listing of prepared branches.
 func (d *database) OverdueHolds() map[string]string { return d.expiry.Overdue() }
 
-// RowlessHolds is included in that listing too.
+// RowlessHolds is included in the listing of prepared branches.
 func (d *database) RowlessHolds() map[string]string { return d.expiry.Rowless() }

@@ -8,9 +8,9 @@ import (
 
 // lockKeys returns the statement that takes key locks until the transaction ends.
 //
-// Each bucket is a row of the outcome table, so that it needs no other table or privilege. Its key sorts after every
-// transaction id, so no version deletes it. The statement locks the rows in the order given, and creates those that are
-// missing, as after a restore. A locking read would skip them.
+// Each bucket is a row of the outcome table, so that key locks need no other table or privilege. The row's key sorts
+// after every transaction id, so no version of Assent deletes the row. The statement locks the rows in the order given,
+// and creates those that are missing, as after a restore. A locking read would skip missing rows.
 func lockKeys(locks sqlagent.KeyLocks) string {
 	text := []byte(`INSERT INTO assent_outcome (txn, branch, state, digest, op_count, one_phase, token, term, home, updated_ms) VALUES `)
 	for i, bucket := range locks {

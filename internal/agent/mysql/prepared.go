@@ -14,8 +14,9 @@ import (
 // maxPreparedGuards limits a session's share of max_prepared_stmt_count. A guard's text changes after each restore.
 const maxPreparedGuards = 8
 
-// PrepareGuard returns a statement that has the effect of guard. That is guard itself if the server or a proxy has refused
-// to prepare it. The session must not be in a transaction, because the error that is ignored here could have ended it.
+// PrepareGuard returns a statement that has the effect of guard. That is guard itself if the server or a proxy has
+// refused to prepare it. The session must not be in a transaction, because the error that is ignored here could have
+// ended the transaction.
 func (s *session) PrepareGuard(ctx context.Context, guard string) string {
 	if statement, tried := s.guards[guard]; tried {
 		return statement

@@ -12,7 +12,8 @@ import (
 // socketKey is the context key for the *net.Conn in which Connect receives its socket, which the driver does not expose.
 type socketKey struct{}
 
-// newConnector returns a connector that closes the connections to a former primary, once its address leads to a new one.
+// newConnector returns a connector that closes the connections to a former primary, once the DSN's address leads
+// to a new primary.
 func newConnector(config *gomysql.Config) (connector, error) {
 	watchdog := new(agent.Watchdog)
 	config.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
@@ -30,7 +31,7 @@ func newConnector(config *gomysql.Config) (connector, error) {
 	return connector{base, config.Timeout, watchdog, config.MultiStatements}, err
 }
 
-// probe makes a connection outside of the pool, which may be full of those that wait for a silent server.
+// probe makes a connection outside of the pool, which may be full of connections that wait for an unresponsive server.
 func (c connector) probe(ctx context.Context) {
 	if conn, err := c.Connect(ctx); err == nil {
 		_ = conn.Close()

@@ -2,8 +2,9 @@ package mysql
 
 import "context"
 
-// A replica applies a row event to a table without a primary key by scanning it. If the scan meets a row that another
-// prepared branch has locked, it waits for an XA COMMIT that comes later in the same log, and replication stops.
+// A replica applies a row event to a table without a primary key by scanning the table. If the scan meets a row that
+// another prepared branch has locked, the replica waits for an XA COMMIT that comes later in the same log, and
+// replication stops.
 
 // warnWithoutPrimaryKey logs a warning, once, about a replicated table that has no primary key and in which t changes
 // existing rows. schema and table are t's names as literals.

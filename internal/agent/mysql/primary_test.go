@@ -17,7 +17,7 @@ import (
 func TestAgentLeavesASilentServerOnceItsAddressLeadsToAnother(t *testing.T) {
 	t.Parallel()
 	f := fixtureOn(t, mysqltest.Start(t, mysqltest.Options{}))
-	var generation atomic.Int64 // connections of earlier ones are silent
+	var generation atomic.Int64 // connections from earlier generations get no response
 	address := proxytest.Intercept(t, f.server.Address, func(context.Context, io.Writer) proxytest.Filter {
 		opened := generation.Load()
 		return func(bool, []byte) proxytest.Verdict {
@@ -31,7 +31,8 @@ func TestAgentLeavesASilentServerOnceItsAddressLeadsToAnother(t *testing.T) {
 	a.write(withdraw(1, 1))
 	f.exec("SET GLOBAL server_id = 77")
 	generation.Add(1)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute) // for all attempts, so no timeout discards a connection
+	// All attempts share one long timeout, so that no connection is discarded merely because an attempt timed out.
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	f.eventually(func() error {
 		_, err := a.Status(ctx, call(newID(), participant.PhaseStatus))

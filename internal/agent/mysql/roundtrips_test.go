@@ -32,8 +32,8 @@ func TestRoundTripsPerBranchDoNotGrow(t *testing.T) {
 		mariaDB, mysql int64
 		run            func()
 	}{
-		// The start, the statement with the check for irreversible writes, the prepare and the commit. MySQL detaches a
-		// prepared branch, so its session is released in a request of its own.
+		// The round trips are the start, the statement with the check for irreversible writes, the prepare and the
+		// commit. MySQL detaches a prepared branch, so its session is released in a request of its own.
 		{"two phases", 4, 5, func() { a.write(withdraw(1, 1)) }},
 		{"two statements", 5, 6, func() { a.write(withdraw(1, 1), withdraw(2, 1)) }},
 		{"one phase", 3, 3, func() {

@@ -7,7 +7,7 @@ import (
 )
 
 // MariaDB cannot make a session forget the last value that it took from a sequence. So work that could read such a
-// value first takes another, which belongs to no branch.
+// value first takes another value, which belongs to no branch.
 
 // sequencesRead returns the quoted names of the sequences whose last value a statement reads.
 func sequencesRead(ts tokens) (names []string) {
@@ -31,8 +31,8 @@ func sequencesRead(ts tokens) (names []string) {
 	return names
 }
 
-// forgetSequences skips a value of each sequence that the operations read. Their own NEXTVAL is not enough, because
-// its statement may find no row.
+// forgetSequences skips a value of each sequence that the operations read. A NEXTVAL in the operations themselves is
+// not enough, because its statement may find no row.
 func (s *session) forgetSequences(ctx context.Context, operations []*operation) error {
 	var names []string
 	for _, op := range operations {

@@ -28,7 +28,7 @@ type statement struct {
 	lastInsertID bool   // it may read the session's last generated key
 	computes     bool   // a select list has a function, a subquery or CASE
 	control      bool   // it is the agent's own, so its row count does not matter
-	inspects     bool   // its request also has the quick inspection
+	inspects     bool   // quickInspection is sent in the same request
 	targets      []target
 	sequences    []string        // see sequencesRead
 	zoned        *zonedStatement // if set, it replaces text
@@ -112,7 +112,7 @@ type analysis struct {
 	placeholders []placeholder
 }
 
-// analyses caches those of the operations file's statements.
+// analyses caches the analysis of each statement of the operations file.
 type analyses struct {
 	mu     sync.Mutex
 	byText map[string]*analysis
@@ -237,7 +237,7 @@ func verbOf(ts tokens) (string, error) {
 		if at := ts.find(verbs...); at >= 0 {
 			return strings.ToUpper(ts[at].text), nil
 		}
-		return "SELECT", nil // in parentheses
+		return "SELECT", nil // the main query is in parentheses
 	case first.kind == tokenEnd:
 		return "", errors.New("it contains no statement")
 	case first.is("BEGIN", "START", "COMMIT", "ROLLBACK", "SAVEPOINT", "RELEASE", "XA"):

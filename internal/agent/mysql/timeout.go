@@ -53,7 +53,7 @@ func (k *killer) limit(ctx context.Context, s *session, run func(ctx context.Con
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if sqlagent.VoteFor(err) != nil { // its result was rejected first, which a retry would not change
+	if sqlagent.VoteFor(err) != nil { // the statement's result was rejected first, and a retry would not change that
 		return err
 	}
 	return errStatementTimeout

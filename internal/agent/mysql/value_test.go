@@ -15,7 +15,7 @@ func TestValuesRoundTrip(t *testing.T) {
 	a := f.open(withDSN(f.dsn + "?sql_mode=STRICT_ALL_TABLES&time_zone=%2B02:00&parseTime=true&charset=latin1"))
 	document := `{"a":[1,"é\\\""]}`
 	documentResult := document
-	if f.server.MariaDB { // its JSON type is text
+	if f.server.MariaDB { // MariaDB's JSON type is text
 		documentResult = strconv.Quote(document)
 	}
 	cases := []struct{ column, placeholder, arg, want string }{
@@ -32,7 +32,7 @@ func TestValuesRoundTrip(t *testing.T) {
 		{"double", "?", "0.30000000000000004", ""},
 		{"double", "?", "1.7976931348623157e308", "1.7976931348623157e+308"},
 		{"bit(1)", "?", "true", "1"},
-		{"bit(8)", "?", "49", ""}, // also the digit "1"
+		{"bit(8)", "?", "49", ""}, // 49 is also the ASCII code of the digit "1"
 		{"bit(64)", "?", "18446744073709551615", ""},
 		{"boolean", "?", "false", "0"},
 		{"year", "?", "2026", ""},

@@ -152,7 +152,7 @@ func (w *worker) run(ctx context.Context, s *session, b *participant.Branch, ope
 		return nil, sqlagent.Reject(sqlagent.ClassStatement, "the branch wrote to a table that cannot be rolled back, such as a MyISAM table, "+
 			"probably through a trigger, view or stored function. That write remains although the transaction aborts: "+
 			"repair the data and convert the table to InnoDB")
-	case hasCode(err, codeEngineUnsupported): // only the SDK's rollback can tell whether it wrote, and logs that
+	case hasCode(err, codeEngineUnsupported): // only the SDK's rollback can detect and log such a write
 		return nil, sqlagent.Reject(sqlagent.ClassStatement,
 			"the branch read or wrote an Aria table, which cannot take part in an XA transaction. "+
 				"Any write to it remains although the transaction aborts, and is in the agent's log: convert the table to InnoDB")

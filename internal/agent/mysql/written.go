@@ -18,7 +18,7 @@ const describeTable = `SELECT 'type', table_type FROM information_schema.tables 
 	UNION ALL SELECT 'sequence', '' FROM information_schema.columns
 		WHERE table_schema = %[1]s AND table_name = %[2]s AND (extra LIKE '%%auto_increment%%' OR column_default LIKE '%%nextval(%%')`
 
-// These have text in collations that a UNION could not combine.
+// These queries are separate from describeTable, because their text has collations that a UNION could not combine.
 const (
 	foreignKeysOf = `SELECT 'foreign key', column_name FROM information_schema.key_column_usage
 		WHERE table_schema = %s AND table_name = %s AND referenced_table_name IS NOT NULL`
@@ -55,7 +55,7 @@ func (s *session) describeTarget(ctx context.Context, written target) (t sqlagen
 		Inserts: written.events&onInsert != 0, Updates: written.events&onUpdate != 0, Deletes: written.events&onDelete != 0,
 	}
 	queries := []string{describeTable, foreignKeysOf, triggersOf}
-	if t.Deletes { // MariaDB opens every table for it
+	if t.Deletes { // only if needed, because MariaDB opens every table for this query
 		queries = append(queries, referencesTo)
 	}
 	for _, query := range queries {
@@ -82,7 +82,7 @@ func (s *session) describeTarget(ctx context.Context, written target) (t sqlagen
 	}
 	if s.mariaDB && exists && t.Updates && !t.IsView && !t.HasCheck {
 		checks, err := s.mariaDBChecks(ctx, t.Schema, t.Name)
-		if err != nil && !hasCode(err, codeTableAccessDenied) { // information_schema does list them for such an account
+		if err != nil && !hasCode(err, codeTableAccessDenied) { // information_schema does list CHECKs for such an account
 			return t, false, err
 		}
 		t.HasCheck = len(checks) > 0
@@ -90,8 +90,8 @@ func (s *session) describeTarget(ctx context.Context, written target) (t sqlagen
 	return t, exists, nil
 }
 
-// writtenColumns is the agent's sqlagent.ColumnsFunc. The server does not say what a function or trigger has written, so
-// then it returns the columns of all small tables.
+// writtenColumns is the agent's sqlagent.ColumnsFunc. The server does not say what a function or trigger has written,
+// so if indirect is set, the result includes the columns of all small tables.
 func writtenColumns(ctx context.Context, tx *sql.Tx, named []sqlagent.Table, indirect bool) (columns []sqlagent.Column, err error) {
 	var conditions []string
 	for _, t := range named {

@@ -11,10 +11,10 @@ import (
 	"time"
 )
 
-// Clients encode times as in RFC 3339, but MariaDB understands no zone, and MySQL only some, in some places: a
-// write fails, and a comparison ignores the zone. The agent converts such an argument only where a DATETIME or
-// TIMESTAMP is expected, because a text column must get the text unchanged. The servers do not report the types of
-// placeholders, so it finds the column in the statement and looks up its type.
+// Clients encode times as in RFC 3339, but MariaDB understands no zone, and MySQL understands only some zones, in some
+// places: a write fails, and a comparison ignores the zone. The agent converts such an argument only where a DATETIME
+// or TIMESTAMP is expected, because a text column must get the text unchanged. The servers do not report the types of
+// placeholders, so the agent finds the column in the statement and looks up its type.
 
 // zonedTime matches a JSON string that has a time with a zone.
 var zonedTime = regexp.MustCompile(`"(\d{4}-\d\d-\d\d)[T ](\d\d:\d\d:\d\d(?:\.\d+)?)(Z|[+-]\d\d:\d\d)"`)
@@ -82,8 +82,8 @@ type destination struct {
 	cast     bool // CAST(? AS DATETIME)
 }
 
-// isTime reports whether the destination is a DATETIME or TIMESTAMP. If several tables have a column of its name,
-// all must be.
+// isTime reports whether the destination is a DATETIME or TIMESTAMP. If several tables have a column with that name,
+// all those columns must have such a type.
 func (d destination) isTime(columns [][]string) bool {
 	found := d.cast
 	for i, c := range columns {
@@ -97,7 +97,8 @@ func (d destination) isTime(columns [][]string) bool {
 	return found
 }
 
-// columnsOf returns the name and type of each column of a statement's tables, starting with the one that it writes.
+// columnsOf returns the name and type of each column of a statement's tables, starting with the table that the
+// statement writes.
 func columnsOf(ctx context.Context, s *session, ts tokens) (columns [][]string, _ error) {
 	tables := writeTargets(ts)
 	for i, t := range ts {
