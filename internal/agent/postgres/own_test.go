@@ -13,7 +13,7 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// An agent whose role may not create the schema still starts, as it did before there was one.
+// An agent whose role may not create the schema assent_v1 still starts, because only own branches need that schema.
 func schemaIsOptional(t *testing.T, b *fixture) {
 	const installed = `SELECT to_regproc('assent_v1.enter_own') IS NOT NULL`
 	dsn := b.database(t)
@@ -43,7 +43,7 @@ func schemaIsOptional(t *testing.T, b *fixture) {
 	}
 }
 
-// A vote uses a prepared statement, except behind a pooler, and does not depend on that statement.
+// A vote uses a prepared statement, except behind a pooler. Votes still work after a session has lost that statement.
 func ownVotes(t *testing.T, b *fixture) {
 	const statements = `SELECT count(*) FROM pg_prepared_statements WHERE statement LIKE '%pg_get_userbyid(ownerid)%'`
 	pooler := b.Bouncer(t, "pool_mode = transaction", "default_pool_size = 1")

@@ -9,30 +9,30 @@ import (
 	"github.com/assent-tx/assent/participant/internal/protocol"
 )
 
-// ownSession is the session in the outcome row of an own branch. It names no user-level lock, so the
-// application's connection is never killed: it may be back in its pool by the time that KILL arrives.
+// ownSession is the value of the session column in an own branch's outcome row. No user-level lock has this name, so the
+// agent never kills the application's connection. That connection might be back in its pool when the KILL arrives.
 // sdk/sql/mysql.sql depends on the value.
 const ownSession = "own"
 
-// rowOwner is the session that wrote a branch's row, whether or not that is committed.
+// rowOwner is the session that wrote a branch's outcome row. The row may be uncommitted.
 type rowOwner struct {
-	Lock       string // empty if there is no row
+	Lock       string // the name of the session's user-level lock; empty if there is no row
 	connection uint64
 	Alive      bool          // the session still holds its user-level lock
-	twoPhase   bool          // the row is that of a yes vote in a two-phase commit
+	twoPhase   bool          // the row records a yes vote in a two-phase commit
 	Seen       outcome.Stamp // the row's term and token
 }
 
-// Orphaned reports whether the row is committed, prepared or being rolled back, but no longer worked on. That is
-// never known of an own branch.
+// Orphaned reports whether the session that wrote a two-phase branch's row no longer holds its lock. The branch is then
+// committed, prepared or being rolled back. An own branch's row names no lock, so such a branch never counts as orphaned.
 func (o rowOwner) Orphaned() bool { return o.twoPhase && !o.Alive && o.Lock != ownSession }
 
-// Evict kills the owner's session, and reports whether the server may still have it.
+// Evict kills the owner's session, and reports whether that session may still exist on the server.
 func (o rowOwner) Evict(ctx context.Context, conn *sql.Conn) (present bool, err error) {
 	if present, err = Kill(ctx, conn, o.Lock); err != nil || present {
 		return present, err
 	}
-	// After a restart the id may belong to another session, which then is not marked as killed.
+	// After a server restart, another session may have the same id. The query therefore matches only a killed session.
 	err = conn.QueryRowContext(ctx, `SELECT EXISTS (SELECT 1 FROM information_schema.processlist WHERE id = ? AND command = 'Killed')`,
 		o.connection).Scan(&present)
 	return present, err
