@@ -1,9 +1,32 @@
 package bench
 
 import (
+	"context"
 	"strings"
 	"testing"
+	"testing/fstest"
+	"testing/synctest"
+	"time"
 )
+
+func TestWarmUpLastsUntilTheSessionsAreWarm(t *testing.T) {
+	for warmup, want := range map[time.Duration]int{time.Second: warmUpOrdersPerSession, time.Minute: 60} {
+		synctest.Test(t, func(t *testing.T) {
+			placed := 0
+			s := orderSeries{cpu: databaseCPU{proc: fstest.MapFS{}}}
+			s.around = func(ctx context.Context, round func(context.Context) error) error { return round(ctx) }
+			s.place = func(context.Context, string) error {
+				time.Sleep(time.Second)
+				placed++
+				return nil
+			}
+			b := &run{cfg: Config{Concurrency: 1, Warmup: warmup}}
+			if err := b.warmUpOrders(t.Context(), s); err != nil || placed != want {
+				t.Errorf("a warm-up of %v placed %d orders, error %v; want %d", warmup, placed, err, want)
+			}
+		})
+	}
+}
 
 func TestOrdersConfigIsValidated(t *testing.T) {
 	for want, change := range map[string]func(*OrdersConfig){

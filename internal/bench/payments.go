@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -103,7 +102,7 @@ type PaymentResult struct {
 	Reads     int     `json:"reads"`
 	ReadP50   float64 `json:"read_p50_ms"`
 
-	DatabaseCPU float64 `json:"database_cpu_us_per_payment"` // of all SQL servers on this machine
+	DatabaseCPU float64 `json:"database_cpu_us_per_payment"` // see databaseCPU
 }
 
 // paymentSeries collects the rounds of one form.
@@ -119,6 +118,7 @@ type payer struct {
 	*run
 	settings  *PaymentsConfig
 	payments  *paymentWorkload
+	cpu       databaseCPU
 	committed atomic.Int64 // by every form except the loop, including the warm-up
 }
 
@@ -135,7 +135,7 @@ func RunPayments(ctx context.Context, cfg PaymentsConfig, progress io.Writer) (*
 			return err
 		}
 		defer b.client.Close()
-		p := &payer{run: b, settings: &cfg, payments: work}
+		p := &payer{run: b, settings: &cfg, payments: work, cpu: newDatabaseCPU(ctx, &cfg.Config, progress)}
 		if report.Forms, err = p.alternate(ctx, progress); err != nil {
 			return err
 		}
@@ -189,8 +189,7 @@ func (p *payer) alternate(ctx context.Context, progress io.Writer) ([]PaymentRes
 
 // measureWithCPU also adds the databases' CPU time during the round to s.
 func (p *payer) measureWithCPU(ctx context.Context, form string, duration time.Duration, s *paymentSeries) (float64, error) {
-	proc := os.DirFS("/proc")
-	before, err := databaseCPUUs(proc)
+	before, err := p.cpu.usedUs()
 	if err != nil {
 		return 0, err
 	}
@@ -198,7 +197,7 @@ func (p *payer) measureWithCPU(ctx context.Context, form string, duration time.D
 	if err != nil {
 		return 0, err
 	}
-	after, err := databaseCPUUs(proc)
+	after, err := p.cpu.usedUs()
 	s.databaseUs += after - before
 	return rate, err
 }
@@ -328,7 +327,7 @@ func (r *PaymentsReport) Print(w io.Writer) {
 	}
 	for _, f := range r.Forms {
 		if f.DatabaseCPU > 0 {
-			fmt.Fprintf(w, "%s: the SQL servers on this machine used %.0f us of CPU time for each payment\n", f.Form, f.DatabaseCPU)
+			fmt.Fprintf(w, "%s: the SQL servers used %.0f us of CPU time for each payment\n", f.Form, f.DatabaseCPU)
 		}
 	}
 	fmt.Fprintf(w, "agent memory: %.0f MiB\n", r.AgentRSS)

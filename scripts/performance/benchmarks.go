@@ -163,7 +163,7 @@ func orderCosts(workload string) []comparison {
 
 func ownBenchmarks(title, flags string) []benchmark {
 	name, workload := strings.ToLower(title)+"-own", title+" own branches"
-	flags += " --concurrency 16 --duration 6s --warmup 1s"
+	flags += " --concurrency 16 --duration 6s --warmup 4s"
 	return []benchmark{
 		ordersBenchmark(name, "own,bare,plain"+flags,
 			comparison{"own", "plain", row{workload, rate, plainCommits}},
