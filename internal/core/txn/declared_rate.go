@@ -37,7 +37,7 @@ func (r *reader) declaredRate(v *Service) {
 	})
 }
 
-// appendRate appends the declared rate. From snapshot version 18 on, it is the last part of a service's encoding.
+// appendRate appends the declared rate. From snapshot version 18 on, it follows a service's response rules.
 func appendRate(dst []byte, v *Service) []byte { return uv(dst, math.Float64bits(v.CallsPerSecond)) }
 
 func (r *reader) rate() float64 {

@@ -43,7 +43,10 @@ func (g *Generator) registration(name string) *txn.Service {
 		Name: name, Instance: instance, CommitURL: url, Resources: []string{"r"}, Isolated: g.chance(15),
 		ExecuteURL: rarely(g, url), InDoubtURL: rarely(g, url), VoteURL: rarely(g, url),
 		Partitions: rarely[uint32](g, 2), Identity: rarely(g, pick(g, "d1", "d2")), Broker: rarely(g, pick(g, "b1", "b2")),
-		Actions:    rarely(g, []txn.ServiceAction{{Name: "charge", DoURL: url, UndoURL: url, DoneBodies: rarely(g, []string{`{"ok":true}`})}}),
+		Actions: rarely(g, []txn.ServiceAction{{
+			Name: "charge", DoURL: url, UndoURL: url, DoneBodies: rarely(g, []string{`{"ok":true}`}),
+			Descriptors: rarely(g, "types"), UndoRequest: pick(g, "", "{}"),
+		}}),
 		Operations: rarely(g, []byte(pick(g, "v1", "v2"))), Zone: rarely(g, "z"), OwnWatermark: g.chance(5), RequireOutcome: g.chance(5),
 	}
 }
