@@ -13,6 +13,7 @@ import (
 	"unicode"
 
 	"github.com/go-json-experiment/json/jsontext"
+	"google.golang.org/genproto/googleapis/rpc/code"
 
 	"github.com/assent-tx/assent/internal/node/server/rest"
 	"github.com/assent-tx/assent/internal/protocol/reason"
@@ -24,13 +25,15 @@ import (
 
 // actionFlags are the actions of `assent service put`.
 type actionFlags struct {
-	Action        []string `group:"actions" sep:"none" placeholder:"ACTION=URL" help:"Name of an action and the URL that performs it; repeatable, as are the flags below."`
+	Action        []string `group:"actions" sep:"none" placeholder:"ACTION=URL" help:"Name of an action and the URL that performs it, which may be grpc://HOST:PORT/package.Service/Method; repeatable, as are the other flags that name an action."`
 	Undo          []string `group:"actions" sep:"none" placeholder:"ACTION=URL" help:"URL that undoes (compensates) the action. An action with an undo runs before the decision; one without runs after the commit."`
+	Descriptors   string   `group:"actions" placeholder:"FILE" help:"Types of the gRPC actions, as written by protoc --include_imports -o FILE, or by buf build -o FILE."`
+	UndoRequest   []string `group:"actions" sep:"none" placeholder:"ACTION=JSON" help:"Request of a gRPC action's undo. Each field has a constant, or a reference to the payload or the result."`
 	ValidateURL   []string `group:"actions" name:"validate" sep:"none" placeholder:"ACTION=URL" help:"URL that checks the payload of an after-commit action before the decision. Status 422 aborts the transaction; any other response, or none, lets it proceed."`
-	Refused       []string `group:"actions" sep:"none" placeholder:"ACTION=STATUS,..." help:"HTTP statuses that mean the action is refused, in addition to 422."`
+	Refused       []string `group:"actions" sep:"none" placeholder:"ACTION=STATUS,..." help:"HTTP statuses that mean the action is refused, in addition to 422. For gRPC, status codes in addition to 3."`
 	Retry         []string `group:"actions" sep:"none" placeholder:"ACTION=STATUS,..." help:"HTTP statuses that are retried and never count as a refusal, even 422."`
-	Done          []string `group:"actions" sep:"none" placeholder:"ACTION=STATUS,..." help:"HTTP statuses that mean success (default: 2xx except 202)."`
-	Undone        []string `group:"actions" sep:"none" placeholder:"ACTION=STATUS,..." help:"HTTP statuses that complete the undo, in addition to 2xx, such as 409 for \"already refunded\"."`
+	Done          []string `group:"actions" sep:"none" placeholder:"ACTION=STATUS,..." help:"HTTP statuses that mean success (default: 2xx except 202). For gRPC, status codes in addition to 0."`
+	Undone        []string `group:"actions" sep:"none" placeholder:"ACTION=STATUS,..." help:"HTTP statuses that complete the undo, in addition to 2xx, such as 409 for \"already refunded\". For gRPC, status codes in addition to 0."`
 	DoneBody      []string `group:"actions" sep:"none" placeholder:"ACTION=JSON" help:"Members of a 2xx body that mean success, as a JSON object; repeat the flag for alternatives. Any other 2xx is then retried, unless it is a refusal."`
 	RefusedBody   []string `group:"actions" sep:"none" placeholder:"ACTION=JSON" help:"Members of a 2xx body that mean the action is refused; repeat the flag for alternatives."`
 	UndoneBody    []string `group:"actions" sep:"none" placeholder:"ACTION=JSON" help:"Members of a 2xx body that complete the undo; repeat the flag for alternatives. Any other 2xx is then retried."`
@@ -50,6 +53,7 @@ func (f *actionFlags) actions() (map[string]rest.Action, error) {
 	}{
 		{"--action", "URL", f.Action, func(a *rest.Action, v string) error { a.Do = v; return nil }},
 		{"--undo", "URL", f.Undo, func(a *rest.Action, v string) error { a.Undo = v; return nil }},
+		{"--undo-request", "JSON", f.UndoRequest, setUndoRequest},
 		{"--validate", "URL", f.ValidateURL, func(a *rest.Action, v string) error { a.Validate = v; return nil }},
 		{"--credential", "NAME", f.Credential, func(a *rest.Action, v string) error { a.Credential = v; return nil }},
 		{"--refused", "STATUS", f.Refused, func(a *rest.Action, v string) error { return setStatuses(&a.Refused, v) }},
@@ -69,7 +73,7 @@ func (f *actionFlags) actions() (map[string]rest.Action, error) {
 			switch {
 			case name == "" || value == "":
 				return nil, fmt.Errorf("%s %s: expected ACTION=%s", flag.name, text, flag.form)
-			case seen[name] && flag.form != "JSON": // descriptions of bodies add up
+			case seen[name] && !strings.HasSuffix(flag.name, "-body"): // descriptions of bodies add up
 				return nil, fmt.Errorf("%s names %q twice: specify it once for each action", flag.name, name)
 			case !known && flag.name != "--action":
 				return nil, fmt.Errorf("%s: no --action is named %q", flag.name, name)
@@ -97,16 +101,18 @@ func (f *actionFlags) actions() (map[string]rest.Action, error) {
 			actions[name] = a
 		}
 	}
-	return actions, nil
+	return actions, f.addDescriptors(actions)
 }
 
-// setStatuses reads a list of HTTP statuses. It also accepts the forms in which they are displayed:
+// setStatuses reads a list of HTTP statuses or gRPC codes. It also accepts the forms in which they are displayed:
 // [402,404] in JSON, and [402 404] by `assent service get`.
 func setStatuses(statuses *[]uint32, list string) error {
-	errForm := errors.New("expected HTTP statuses, such as 402,404")
+	errForm := errors.New("expected HTTP statuses, such as 402,404, or gRPC codes, such as 9,NOT_FOUND")
 	for text := range strings.FieldsFuncSeq(list, func(r rune) bool { return unicode.IsSpace(r) || strings.ContainsRune(",;[]", r) }) {
 		status, err := strconv.ParseUint(input.Value(text), 10, 32)
-		if err != nil {
+		if named, ok := code.Code_value[strings.ToUpper(input.Value(text))]; ok {
+			status = uint64(named)
+		} else if err != nil {
 			return errForm
 		}
 		*statuses = append(*statuses, uint32(status))
@@ -150,6 +156,9 @@ func actionsText(out io.Writer, s *rest.Service) {
 		var notes []string
 		if a.Validate != "" {
 			notes = append(notes, "validated at "+a.Validate)
+		}
+		if len(a.UndoRequest) > 0 {
+			notes = append(notes, "undo request "+string(a.UndoRequest))
 		}
 		if a.Tombstone {
 			notes = append(notes, "tombstone")

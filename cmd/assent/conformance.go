@@ -106,7 +106,8 @@ func (*conformanceParticipantCmd) Help() string {
 allows, kills and restarts it. docs/reference/conformance.md specifies the program.
 
   assent conformance participant --dsn postgres://postgres@127.0.0.1/postgres -- node participant.js
-  assent conformance participant --url http://127.0.0.1:8080/assent --cases cases.yaml` + conformanceHelp
+  assent conformance participant --url http://127.0.0.1:8080/assent --cases cases.yaml
+  assent conformance participant --url grpc://127.0.0.1:50051 --cases cases.yaml` + conformanceHelp
 }
 
 // Run runs the suite.

@@ -79,6 +79,8 @@ func (*servicePutCmd) Help() string {
   assent service put hotel --action book=http://h/book --undo book=http://h/cancel --action mail=http://h/mail
   assent service put mail --action send=http://m/send --done send=200,202 --validate send=http://m/check
   assent service put sms --action send=http://s/send --done-body 'send={"code":0}'
+  assent service put pay --descriptors shop.binpb --action charge=grpc://p:50051/shop.Payment/Charge \
+    --undo charge=grpc://p:50051/shop.Payment/Refund --undo-request 'charge={"id":"{result.id}"}'
   assent service put bank-d --base http://d1/assent --instance d1 --operations operations.yaml
   assent service put cards --calls-per-second 20
 
@@ -318,7 +320,7 @@ func serviceText(out io.Writer, s *rest.Service) {
 var failureLabels = map[string]string{
 	rm.Slow: "slow", rm.InProgress: "in progress", rm.ErrorInBody: "with errors", rm.WrongResponder: "wrong responder",
 	rm.Unavailable: "unavailable", rm.RecordExpired: "record expired", rm.NoResponse: "not", rm.ErrorResponse: "with errors",
-	rm.RateLimited: "with 429", rm.StatusNotFound: "status URL not found",
+	rm.RateLimited: "rate-limited", rm.StatusNotFound: "status URL not found",
 }
 
 func healthText(s *rest.Service) string {
@@ -338,7 +340,8 @@ func healthText(s *rest.Service) string {
 		return fmt.Sprintf("unavailable since %s, last error: %s; once it is fixed: assent service wake %s",
 			since, quoteIfNeeded(h.LastError), s.Name)
 	case h.Failures > 0 && h.Cause == rm.RateLimited:
-		return fmt.Sprintf("responds with 429 since %s; to keep below its rate limit: assent service put %s --calls-per-second N", since, s.Name)
+		return fmt.Sprintf("rate-limited since %s, last error: %s; to keep below its limit: assent service put %s --calls-per-second N",
+			since, quoteIfNeeded(h.LastError), s.Name)
 	case h.Failures > 0:
 		state := "failing"
 		if h.Cause == rm.NoResponse {

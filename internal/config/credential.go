@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/text/input"
 )
 
@@ -48,7 +49,8 @@ func originOf(host string) (*url.URL, error) {
 	if !strings.Contains(host, "://") {
 		host = "https://" + host
 	}
-	u, err := url.Parse(host)
+	scheme, rest, _ := strings.Cut(host, "://")
+	u, err := url.Parse(wire.HTTPScheme(scheme) + "://" + rest)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || !input.Host(u.Host) ||
 		u.User != nil || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" || u.Fragment != "" {
 		return nil, errors.New("the text between @ and = is not a valid host: " +

@@ -5660,7 +5660,9 @@ func (x *Declaration) GetLocks() []*Lock {
 // How to call an action.
 type Action struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// URL that receives the payload in a POST, with an Idempotency-Key header.
+	// URL that receives the payload in a POST, with an Idempotency-Key header. It may also name a
+	// unary gRPC method, as in grpc://host:port/package.Service/Method, or grpcs:// for TLS. The lists
+	// refused, done and undone then hold gRPC's status codes: 3, 5, 6, 9, 10, 11, or any above 16.
 	Do string `protobuf:"bytes,1,opt,name=do,proto3" json:"do,omitempty"`
 	// URL of the compensation. Absent: the action runs after the commit.
 	Undo string `protobuf:"bytes,2,opt,name=undo,proto3" json:"undo,omitempty"`
@@ -5697,7 +5699,15 @@ type Action struct {
 	// Descriptions of the bodies with which a 2xx is a refusal. They take precedence over done_bodies.
 	RefusedBodies []*structpb.Struct `protobuf:"bytes,15,rep,name=refused_bodies,proto3" json:"refused_bodies,omitempty"`
 	// Descriptions of the bodies that end an undo. If the list is not empty, any other 2xx is retried.
-	UndoneBodies  []*structpb.Struct `protobuf:"bytes,16,rep,name=undone_bodies,proto3" json:"undone_bodies,omitempty"`
+	UndoneBodies []*structpb.Struct `protobuf:"bytes,16,rep,name=undone_bodies,proto3" json:"undone_bodies,omitempty"`
+	// The types of a gRPC action, as an encoded FileDescriptorSet that includes its imports. Only the
+	// types that the methods use are stored, up to 64 KiB. A later registration may only add fields
+	// and enum values to the messages of do.
+	Descriptors []byte `protobuf:"bytes,17,opt,name=descriptors,proto3" json:"descriptors,omitempty"`
+	// The request of a gRPC action's undo. Each top-level field has a constant, or a reference such
+	// as "{payload.amount}" or "{result.id}". Absent: the undo receives the payload, and must take
+	// the same type as do.
+	UndoRequest   *structpb.Struct `protobuf:"bytes,18,opt,name=undo_request,proto3" json:"undo_request,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5840,6 +5850,20 @@ func (x *Action) GetRefusedBodies() []*structpb.Struct {
 func (x *Action) GetUndoneBodies() []*structpb.Struct {
 	if x != nil {
 		return x.UndoneBodies
+	}
+	return nil
+}
+
+func (x *Action) GetDescriptors() []byte {
+	if x != nil {
+		return x.Descriptors
+	}
+	return nil
+}
+
+func (x *Action) GetUndoRequest() *structpb.Struct {
+	if x != nil {
+		return x.UndoRequest
 	}
 	return nil
 }
@@ -9285,7 +9309,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x05locks\x18\x02 \x03(\v2\x0f.assent.v1.LockR\x05locks\x1a9\n" +
 	"\vParamsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x87\x05\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe6\x05\n" +
 	"\x06Action\x12\x0e\n" +
 	"\x02do\x18\x01 \x01(\tR\x02do\x12\x12\n" +
 	"\x04undo\x18\x02 \x01(\tR\x04undo\x12\x1c\n" +
@@ -9305,7 +9329,9 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x05locks\x18\r \x03(\v2\x0f.assent.v1.LockR\x05locks\x129\n" +
 	"\vdone_bodies\x18\x0e \x03(\v2\x17.google.protobuf.StructR\vdone_bodies\x12?\n" +
 	"\x0erefused_bodies\x18\x0f \x03(\v2\x17.google.protobuf.StructR\x0erefused_bodies\x12=\n" +
-	"\rundone_bodies\x18\x10 \x03(\v2\x17.google.protobuf.StructR\rundone_bodies\x1a9\n" +
+	"\rundone_bodies\x18\x10 \x03(\v2\x17.google.protobuf.StructR\rundone_bodies\x12 \n" +
+	"\vdescriptors\x18\x11 \x01(\fR\vdescriptors\x12;\n" +
+	"\fundo_request\x18\x12 \x01(\v2\x17.google.protobuf.StructR\fundo_request\x1a9\n" +
 	"\vParamsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd5\x01\n" +
@@ -9960,140 +9986,141 @@ var file_assent_v1_assent_proto_depIdxs = []int32{
 	124, // 98: assent.v1.Action.done_bodies:type_name -> google.protobuf.Struct
 	124, // 99: assent.v1.Action.refused_bodies:type_name -> google.protobuf.Struct
 	124, // 100: assent.v1.Action.undone_bodies:type_name -> google.protobuf.Struct
-	121, // 101: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
-	121, // 102: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
-	72,  // 103: assent.v1.Service.http:type_name -> assent.v1.HttpEndpoints
-	10,  // 104: assent.v1.Service.capabilities:type_name -> assent.v1.Capability
-	11,  // 105: assent.v1.Service.isolation:type_name -> assent.v1.Isolation
-	73,  // 106: assent.v1.Service.limits:type_name -> assent.v1.ServiceLimits
-	12,  // 107: assent.v1.Service.state:type_name -> assent.v1.ServiceState
-	123, // 108: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
-	123, // 109: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
-	85,  // 110: assent.v1.Service.health:type_name -> assent.v1.ServiceHealth
-	119, // 111: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
-	75,  // 112: assent.v1.Service.instances:type_name -> assent.v1.Instance
-	120, // 113: assent.v1.Service.operations:type_name -> assent.v1.Service.OperationsEntry
-	123, // 114: assent.v1.Instance.updated_at:type_name -> google.protobuf.Timestamp
-	123, // 115: assent.v1.Instance.renewed_at:type_name -> google.protobuf.Timestamp
-	76,  // 116: assent.v1.Instance.health:type_name -> assent.v1.InstanceHealth
-	123, // 117: assent.v1.InstanceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	121, // 118: assent.v1.RenewInstanceResponse.renew_after:type_name -> google.protobuf.Duration
-	64,  // 119: assent.v1.LostCommits.transactions:type_name -> assent.v1.Transaction
-	123, // 120: assent.v1.LostCommits.compared_at:type_name -> google.protobuf.Timestamp
-	123, // 121: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
-	123, // 122: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	123, // 123: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
-	123, // 124: assent.v1.ServiceHealth.messages_failing_since:type_name -> google.protobuf.Timestamp
-	74,  // 125: assent.v1.ListServicesResponse.services:type_name -> assent.v1.Service
-	74,  // 126: assent.v1.WakeServiceResponse.service:type_name -> assent.v1.Service
-	100, // 127: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
-	101, // 128: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
-	13,  // 129: assent.v1.ClusterNode.state:type_name -> assent.v1.NodeState
-	102, // 130: assent.v1.ShardPlacement.lagging:type_name -> assent.v1.LaggingVoter
-	105, // 131: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
-	123, // 132: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
-	123, // 133: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
-	108, // 134: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
-	121, // 135: assent.v1.ListFindingsResponse.keys_kept_for:type_name -> google.protobuf.Duration
-	123, // 136: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
-	109, // 137: assent.v1.Finding.affected:type_name -> assent.v1.Affected
-	123, // 138: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
-	110, // 139: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
-	71,  // 140: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
-	70,  // 141: assent.v1.PutServiceRequest.OperationsEntry.value:type_name -> assent.v1.Declaration
-	71,  // 142: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
-	70,  // 143: assent.v1.Service.OperationsEntry.value:type_name -> assent.v1.Declaration
-	14,  // 144: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
-	17,  // 145: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
-	19,  // 146: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
-	23,  // 147: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
-	24,  // 148: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
-	25,  // 149: assent.v1.TransactionService.OrderTransaction:input_type -> assent.v1.OrderTransactionRequest
-	26,  // 150: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
-	27,  // 151: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
-	31,  // 152: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
-	37,  // 153: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
-	38,  // 154: assent.v1.TransactionService.GetKeyOutcome:input_type -> assent.v1.GetKeyOutcomeRequest
-	40,  // 155: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
-	44,  // 156: assent.v1.TransactionService.ExportHistory:input_type -> assent.v1.ExportHistoryRequest
-	46,  // 157: assent.v1.TransactionService.GetHistoryStatus:input_type -> assent.v1.GetHistoryStatusRequest
-	49,  // 158: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
-	50,  // 159: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
-	51,  // 160: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
-	52,  // 161: assent.v1.TransactionService.RetryBranch:input_type -> assent.v1.RetryBranchRequest
-	53,  // 162: assent.v1.TransactionService.RepublishMessage:input_type -> assent.v1.RepublishMessageRequest
-	54,  // 163: assent.v1.TransactionService.RepairReservation:input_type -> assent.v1.RepairReservationRequest
-	56,  // 164: assent.v1.TransactionService.CheckOrphan:input_type -> assent.v1.CheckOrphanRequest
-	58,  // 165: assent.v1.TransactionService.ListRecovery:input_type -> assent.v1.ListRecoveryRequest
-	62,  // 166: assent.v1.TransactionService.FinishOrphans:input_type -> assent.v1.FinishOrphansRequest
-	69,  // 167: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
-	86,  // 168: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
-	87,  // 169: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
-	91,  // 170: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
-	89,  // 171: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
-	77,  // 172: assent.v1.RegistryService.RenewInstance:input_type -> assent.v1.RenewInstanceRequest
-	84,  // 173: assent.v1.RegistryService.RemoveInstance:input_type -> assent.v1.RemoveInstanceRequest
-	79,  // 174: assent.v1.RegistryService.AcceptBroker:input_type -> assent.v1.AcceptBrokerRequest
-	80,  // 175: assent.v1.RegistryService.VerifyService:input_type -> assent.v1.VerifyServiceRequest
-	81,  // 176: assent.v1.RegistryService.ListLostCommits:input_type -> assent.v1.ListLostCommitsRequest
-	82,  // 177: assent.v1.RegistryService.ResolveLostCommits:input_type -> assent.v1.ResolveLostCommitsRequest
-	92,  // 178: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
-	93,  // 179: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
-	94,  // 180: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
-	95,  // 181: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
-	96,  // 182: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
-	97,  // 183: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
-	98,  // 184: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
-	103, // 185: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
-	106, // 186: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
-	64,  // 187: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
-	64,  // 188: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
-	22,  // 189: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
-	64,  // 190: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
-	64,  // 191: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
-	64,  // 192: assent.v1.TransactionService.OrderTransaction:output_type -> assent.v1.Transaction
-	64,  // 193: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
-	28,  // 194: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
-	32,  // 195: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
-	64,  // 196: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
-	39,  // 197: assent.v1.TransactionService.GetKeyOutcome:output_type -> assent.v1.KeyOutcome
-	41,  // 198: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
-	45,  // 199: assent.v1.TransactionService.ExportHistory:output_type -> assent.v1.ExportHistoryResponse
-	47,  // 200: assent.v1.TransactionService.GetHistoryStatus:output_type -> assent.v1.HistoryStatus
-	64,  // 201: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
-	64,  // 202: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
-	64,  // 203: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
-	63,  // 204: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
-	63,  // 205: assent.v1.TransactionService.RepublishMessage:output_type -> assent.v1.RetryBranchResponse
-	55,  // 206: assent.v1.TransactionService.RepairReservation:output_type -> assent.v1.RepairReservationResponse
-	57,  // 207: assent.v1.TransactionService.CheckOrphan:output_type -> assent.v1.CheckOrphanResponse
-	59,  // 208: assent.v1.TransactionService.ListRecovery:output_type -> assent.v1.ListRecoveryResponse
-	60,  // 209: assent.v1.TransactionService.FinishOrphans:output_type -> assent.v1.RecoveryEntry
-	74,  // 210: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
-	74,  // 211: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
-	88,  // 212: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
-	74,  // 213: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
-	90,  // 214: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
-	78,  // 215: assent.v1.RegistryService.RenewInstance:output_type -> assent.v1.RenewInstanceResponse
-	74,  // 216: assent.v1.RegistryService.RemoveInstance:output_type -> assent.v1.Service
-	74,  // 217: assent.v1.RegistryService.AcceptBroker:output_type -> assent.v1.Service
-	83,  // 218: assent.v1.RegistryService.VerifyService:output_type -> assent.v1.LostCommits
-	83,  // 219: assent.v1.RegistryService.ListLostCommits:output_type -> assent.v1.LostCommits
-	83,  // 220: assent.v1.RegistryService.ResolveLostCommits:output_type -> assent.v1.LostCommits
-	99,  // 221: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
-	99,  // 222: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
-	99,  // 223: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
-	99,  // 224: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
-	99,  // 225: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
-	99,  // 226: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
-	99,  // 227: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
-	104, // 228: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
-	107, // 229: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
-	187, // [187:230] is the sub-list for method output_type
-	144, // [144:187] is the sub-list for method input_type
-	144, // [144:144] is the sub-list for extension type_name
-	144, // [144:144] is the sub-list for extension extendee
-	0,   // [0:144] is the sub-list for field type_name
+	124, // 101: assent.v1.Action.undo_request:type_name -> google.protobuf.Struct
+	121, // 102: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
+	121, // 103: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
+	72,  // 104: assent.v1.Service.http:type_name -> assent.v1.HttpEndpoints
+	10,  // 105: assent.v1.Service.capabilities:type_name -> assent.v1.Capability
+	11,  // 106: assent.v1.Service.isolation:type_name -> assent.v1.Isolation
+	73,  // 107: assent.v1.Service.limits:type_name -> assent.v1.ServiceLimits
+	12,  // 108: assent.v1.Service.state:type_name -> assent.v1.ServiceState
+	123, // 109: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
+	123, // 110: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
+	85,  // 111: assent.v1.Service.health:type_name -> assent.v1.ServiceHealth
+	119, // 112: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
+	75,  // 113: assent.v1.Service.instances:type_name -> assent.v1.Instance
+	120, // 114: assent.v1.Service.operations:type_name -> assent.v1.Service.OperationsEntry
+	123, // 115: assent.v1.Instance.updated_at:type_name -> google.protobuf.Timestamp
+	123, // 116: assent.v1.Instance.renewed_at:type_name -> google.protobuf.Timestamp
+	76,  // 117: assent.v1.Instance.health:type_name -> assent.v1.InstanceHealth
+	123, // 118: assent.v1.InstanceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	121, // 119: assent.v1.RenewInstanceResponse.renew_after:type_name -> google.protobuf.Duration
+	64,  // 120: assent.v1.LostCommits.transactions:type_name -> assent.v1.Transaction
+	123, // 121: assent.v1.LostCommits.compared_at:type_name -> google.protobuf.Timestamp
+	123, // 122: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
+	123, // 123: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	123, // 124: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
+	123, // 125: assent.v1.ServiceHealth.messages_failing_since:type_name -> google.protobuf.Timestamp
+	74,  // 126: assent.v1.ListServicesResponse.services:type_name -> assent.v1.Service
+	74,  // 127: assent.v1.WakeServiceResponse.service:type_name -> assent.v1.Service
+	100, // 128: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
+	101, // 129: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
+	13,  // 130: assent.v1.ClusterNode.state:type_name -> assent.v1.NodeState
+	102, // 131: assent.v1.ShardPlacement.lagging:type_name -> assent.v1.LaggingVoter
+	105, // 132: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
+	123, // 133: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
+	123, // 134: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
+	108, // 135: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
+	121, // 136: assent.v1.ListFindingsResponse.keys_kept_for:type_name -> google.protobuf.Duration
+	123, // 137: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
+	109, // 138: assent.v1.Finding.affected:type_name -> assent.v1.Affected
+	123, // 139: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
+	110, // 140: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
+	71,  // 141: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
+	70,  // 142: assent.v1.PutServiceRequest.OperationsEntry.value:type_name -> assent.v1.Declaration
+	71,  // 143: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
+	70,  // 144: assent.v1.Service.OperationsEntry.value:type_name -> assent.v1.Declaration
+	14,  // 145: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
+	17,  // 146: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
+	19,  // 147: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
+	23,  // 148: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
+	24,  // 149: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
+	25,  // 150: assent.v1.TransactionService.OrderTransaction:input_type -> assent.v1.OrderTransactionRequest
+	26,  // 151: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
+	27,  // 152: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
+	31,  // 153: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
+	37,  // 154: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
+	38,  // 155: assent.v1.TransactionService.GetKeyOutcome:input_type -> assent.v1.GetKeyOutcomeRequest
+	40,  // 156: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
+	44,  // 157: assent.v1.TransactionService.ExportHistory:input_type -> assent.v1.ExportHistoryRequest
+	46,  // 158: assent.v1.TransactionService.GetHistoryStatus:input_type -> assent.v1.GetHistoryStatusRequest
+	49,  // 159: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
+	50,  // 160: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
+	51,  // 161: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
+	52,  // 162: assent.v1.TransactionService.RetryBranch:input_type -> assent.v1.RetryBranchRequest
+	53,  // 163: assent.v1.TransactionService.RepublishMessage:input_type -> assent.v1.RepublishMessageRequest
+	54,  // 164: assent.v1.TransactionService.RepairReservation:input_type -> assent.v1.RepairReservationRequest
+	56,  // 165: assent.v1.TransactionService.CheckOrphan:input_type -> assent.v1.CheckOrphanRequest
+	58,  // 166: assent.v1.TransactionService.ListRecovery:input_type -> assent.v1.ListRecoveryRequest
+	62,  // 167: assent.v1.TransactionService.FinishOrphans:input_type -> assent.v1.FinishOrphansRequest
+	69,  // 168: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
+	86,  // 169: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
+	87,  // 170: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
+	91,  // 171: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
+	89,  // 172: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
+	77,  // 173: assent.v1.RegistryService.RenewInstance:input_type -> assent.v1.RenewInstanceRequest
+	84,  // 174: assent.v1.RegistryService.RemoveInstance:input_type -> assent.v1.RemoveInstanceRequest
+	79,  // 175: assent.v1.RegistryService.AcceptBroker:input_type -> assent.v1.AcceptBrokerRequest
+	80,  // 176: assent.v1.RegistryService.VerifyService:input_type -> assent.v1.VerifyServiceRequest
+	81,  // 177: assent.v1.RegistryService.ListLostCommits:input_type -> assent.v1.ListLostCommitsRequest
+	82,  // 178: assent.v1.RegistryService.ResolveLostCommits:input_type -> assent.v1.ResolveLostCommitsRequest
+	92,  // 179: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
+	93,  // 180: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
+	94,  // 181: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
+	95,  // 182: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
+	96,  // 183: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
+	97,  // 184: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
+	98,  // 185: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
+	103, // 186: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
+	106, // 187: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
+	64,  // 188: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
+	64,  // 189: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
+	22,  // 190: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
+	64,  // 191: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
+	64,  // 192: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
+	64,  // 193: assent.v1.TransactionService.OrderTransaction:output_type -> assent.v1.Transaction
+	64,  // 194: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
+	28,  // 195: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
+	32,  // 196: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
+	64,  // 197: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
+	39,  // 198: assent.v1.TransactionService.GetKeyOutcome:output_type -> assent.v1.KeyOutcome
+	41,  // 199: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
+	45,  // 200: assent.v1.TransactionService.ExportHistory:output_type -> assent.v1.ExportHistoryResponse
+	47,  // 201: assent.v1.TransactionService.GetHistoryStatus:output_type -> assent.v1.HistoryStatus
+	64,  // 202: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
+	64,  // 203: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
+	64,  // 204: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
+	63,  // 205: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
+	63,  // 206: assent.v1.TransactionService.RepublishMessage:output_type -> assent.v1.RetryBranchResponse
+	55,  // 207: assent.v1.TransactionService.RepairReservation:output_type -> assent.v1.RepairReservationResponse
+	57,  // 208: assent.v1.TransactionService.CheckOrphan:output_type -> assent.v1.CheckOrphanResponse
+	59,  // 209: assent.v1.TransactionService.ListRecovery:output_type -> assent.v1.ListRecoveryResponse
+	60,  // 210: assent.v1.TransactionService.FinishOrphans:output_type -> assent.v1.RecoveryEntry
+	74,  // 211: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
+	74,  // 212: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
+	88,  // 213: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
+	74,  // 214: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
+	90,  // 215: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
+	78,  // 216: assent.v1.RegistryService.RenewInstance:output_type -> assent.v1.RenewInstanceResponse
+	74,  // 217: assent.v1.RegistryService.RemoveInstance:output_type -> assent.v1.Service
+	74,  // 218: assent.v1.RegistryService.AcceptBroker:output_type -> assent.v1.Service
+	83,  // 219: assent.v1.RegistryService.VerifyService:output_type -> assent.v1.LostCommits
+	83,  // 220: assent.v1.RegistryService.ListLostCommits:output_type -> assent.v1.LostCommits
+	83,  // 221: assent.v1.RegistryService.ResolveLostCommits:output_type -> assent.v1.LostCommits
+	99,  // 222: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
+	99,  // 223: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
+	99,  // 224: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
+	99,  // 225: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
+	99,  // 226: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
+	99,  // 227: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
+	99,  // 228: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
+	104, // 229: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
+	107, // 230: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
+	188, // [188:231] is the sub-list for method output_type
+	145, // [145:188] is the sub-list for method input_type
+	145, // [145:145] is the sub-list for extension type_name
+	145, // [145:145] is the sub-list for extension extendee
+	0,   // [0:145] is the sub-list for field type_name
 }
 
 func init() { file_assent_v1_assent_proto_init() }

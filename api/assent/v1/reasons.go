@@ -21,7 +21,7 @@ const (
 	ReasonInvalidCursor          Reason = "INVALID_CURSOR"           // a history cursor that is malformed, or from another cluster
 	ReasonStaleCursor            Reason = "STALE_CURSOR"             // a history cursor from before a restore
 	ReasonHistoryUnavailable     Reason = "HISTORY_UNAVAILABLE"      // history is turned off or has failed at the node that would serve it
-	ReasonInvalidURL             Reason = "INVALID_URL"              // not http(s), or with userinfo or fragment
+	ReasonInvalidURL             Reason = "INVALID_URL"              // an unsupported scheme, or a URL with userinfo or fragment
 	ReasonRequestTooLarge        Reason = "REQUEST_TOO_LARGE"        // body over the limit
 	ReasonUnsupportedContent     Reason = "UNSUPPORTED_MEDIA"        // a body that is not plain JSON
 	ReasonNotFound               Reason = "NOT_FOUND"                // no such transaction, service or path
@@ -65,7 +65,7 @@ const (
 	ReasonStillAnswers           Reason = "STILL_ANSWERS"            // settle of a branch whose participant still responds
 	ReasonUnknownAction          Reason = "UNKNOWN_ACTION"           // the service is registered without this action
 	ReasonUnknownOperation       Reason = "UNKNOWN_OPERATION"        // the service declares no such operation
-	ReasonInvalidParameter       Reason = "INVALID_PARAMETER"        // a payload does not match its declared parameters
+	ReasonInvalidParameter       Reason = "INVALID_PARAMETER"        // a payload does not match its declared parameters, or the type of its gRPC method
 	ReasonCannotPrepare          Reason = "CANNOT_PREPARE"           // operation without an action at an action-only service
 	ReasonInvalidAction          Reason = "INVALID_ACTION"           // an option does not apply to when the action runs
 	ReasonInvalidOrder           Reason = "INVALID_ORDER"            // "after" names an operation that is missing or cannot run first

@@ -10,17 +10,17 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// urlsOf returns pointers to the HTTP URLs in a registration, so that the caller can rewrite them.
+// urlsOf returns pointers to the HTTP and gRPC URLs in a registration, so that the caller can rewrite them.
 func urlsOf(s *wire.ServiceSpec) []*string {
 	s.Actions = slices.Clone(s.Actions) // the slice may be shared with other readers
 	return slices.DeleteFunc(s.URLs(), func(u *string) bool { return originOf(*u) == "" })
 }
 
 // originOf returns the scheme and host of a URL, such as http://10.0.0.9:7081. It returns "" if text is
-// not an HTTP or HTTPS URL, or if it contains credentials.
+// not an HTTP or gRPC URL, or if it contains credentials.
 func originOf(text string) string {
 	u, err := url.Parse(text)
-	if err != nil || u.Host == "" || u.User != nil || u.Scheme != "http" && u.Scheme != "https" {
+	if err != nil || u.Host == "" || u.User != nil || u.Scheme != "http" && u.Scheme != "https" && !wire.IsGRPC(u.Scheme) {
 		return ""
 	}
 	scheme, rest, _ := strings.Cut(text, "://")

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/grpctest"
 	"github.com/assent-tx/assent/internal/test/porttest"
 )
 
@@ -34,6 +35,20 @@ func TestChangeOfAddressMovesEveryURL(t *testing.T) {
 		if *u != moved.URL+"/call?v=1" {
 			t.Errorf("URL %d is %q, want it at %s", i, *u, moved.URL)
 		}
+	}
+}
+
+func TestChangeOfAddressMovesGRPCActions(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 1)
+	old, moved := "grpc://"+porttest.Address(t), "grpc://"+porttest.Address(t)
+	_, err := w.PutService(t.Context(), wire.ServiceSpec{Name: "pay", Actions: []wire.Action{grpctest.Charge(old)}})
+	must(t, err)
+	r := w.request("address?service=pay", url.Values{"reason": {"moved"}, old: {moved}})
+	s, err := w.Service(t.Context(), "pay")
+	must(t, err)
+	if got, want := s.Actions[0], grpctest.Charge(moved); got.DoURL != want.DoURL || got.UndoURL != want.UndoURL || got.UndoRequest != want.UndoRequest {
+		t.Errorf("got %+v after status %d", got, r.status)
 	}
 }
 

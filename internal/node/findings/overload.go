@@ -118,7 +118,7 @@ func describeOverload(o *wire.Overload, node string, v *wire.Service) (what stri
 	// A few 429s do not explain the overload of a service with a declared rate.
 	limited := share >= rateLimitedWarning || v.DeclaredRate() == 0 && (share > 0 || v.Health.Cause == rm.RateLimited)
 	if atService && limited {
-		return o.Service + " responds with 429", rateRemedy(v)
+		return o.Service + " responds with " + v.RateLimitStatus(), rateRemedy(v)
 	}
 	switch cause {
 	case flow.CauseServiceDown:

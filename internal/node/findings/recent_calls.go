@@ -52,7 +52,7 @@ func rateLimited(v *wire.Service) Finding {
 	recent, name := &v.Health.Recent, v.Name
 	f := Finding{
 		Kind: RateLimited, Severity: Notice, Subject: name,
-		Cause: name + " responds with 429 (too many requests)",
+		Cause: name + " responds with " + v.RateLimitStatus() + " (too many requests)",
 		Affected: []Affected{{Text: fmt.Sprintf(
 			"It rejected %d of %d calls in the last minute. Transactions wait for the retries, and may time out.",
 			recent.RateLimited, recent.Calls)}},

@@ -56,7 +56,7 @@ func remedies(v *wire.Service, lastError string) []Way {
 	if t := troubleOf(lastError); t != nil {
 		return []Way{wakeRemedy(v.Name, t.when, t.advice)}
 	}
-	return nil
+	return grpcRemedies(v.Name, lastError)
 }
 
 // rateRemedy is for a service that responds with 429.

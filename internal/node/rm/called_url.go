@@ -5,6 +5,8 @@ import (
 	"regexp"
 	"strings"
 	"unicode"
+
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 const maxShownURLBytes = 200
@@ -24,7 +26,7 @@ func WithURL(reason, called string) string {
 func ShownURL(u *url.URL) string {
 	segments := strings.Split(u.EscapedPath(), "/")
 	for i, segment := range segments {
-		if mayBeToken(segment) {
+		if hidesSegment(u, segment) {
 			segments[i] = "***"
 		}
 	}
@@ -35,7 +37,7 @@ func ShownURL(u *url.URL) string {
 // name. A value is also returned alone if it may be a secret. Other values could be ordinary words of a message.
 func HiddenParts(u *url.URL) (parts []string) {
 	for segment := range strings.SplitSeq(u.EscapedPath(), "/") {
-		if mayBeToken(segment) {
+		if hidesSegment(u, segment) {
 			parts = append(parts, segment)
 		}
 	}
@@ -52,6 +54,12 @@ func HiddenParts(u *url.URL) (parts []string) {
 
 // secretName matches the names of query parameters that usually hold a secret.
 var secretName = regexp.MustCompile(`(?i)key|token|secret|passw|signature|credential|^(auth|code|pass|pwd|sig)$`)
+
+// hidesSegment reports whether a segment of u's path may be a secret. The path of a gRPC method has only names, although
+// one such as shop.v1.PaymentService looks like a token.
+func hidesSegment(u *url.URL, segment string) bool {
+	return mayBeToken(segment) && !wire.IsGRPC(u.Scheme)
+}
 
 // mayBeToken reports whether a segment of a path looks random, as the secret in a webhook's URL does.
 func mayBeToken(segment string) bool {

@@ -25,7 +25,7 @@ const (
 	WrongResponder = "WRONG_RESPONDER"
 	// RecordExpired means that the service no longer knows whether it has run the action, as after a restore.
 	RecordExpired = "RECORD_EXPIRED"
-	// RateLimited means that the service responded with 429.
+	// RateLimited means that the service responded with 429, or with gRPC's RESOURCE_EXHAUSTED.
 	RateLimited = "RATE_LIMITED"
 	// StatusNotFound means that a response needs to be confirmed, and the registered status URL responded with 404.
 	StatusNotFound = "STATUS_NOT_FOUND"
@@ -55,6 +55,7 @@ const (
 	unavailable    = "status 503, the service is unavailable: "
 	wrongResponder = "the response may be from another program: "
 	rateLimited    = "status 429"
+	exhausted      = "gRPC status 8 ("
 	statusNotFound = wire.StatusNotFound + ": "
 	lockConflict   = "status 503, a lock conflict"
 
@@ -85,11 +86,11 @@ func Accepted(excerpt string) Result {
 	}
 }
 
-// FailedInBody returns the result of an action whose body contradicts its successful status. what
-// describes the body, and excerpt quotes it.
-func FailedInBody(status int, what, excerpt string) Result {
+// FailedInBody returns the result of an action whose body contradicts its successful status. status is a text such as
+// "status 200", what describes the body, and excerpt quotes it.
+func FailedInBody(status, what, excerpt string) Result {
 	return Result{
-		Reason: Printable(fmt.Sprintf("%sstatus %d: %s (if this is a success, set the action's any_body)%s",
+		Reason: Printable(fmt.Sprintf("%s%s: %s (if this is a success, set the action's any_body)%s",
 			errorInBody, status, what, excerpt), MaxReasonBytes),
 	}
 }
@@ -148,7 +149,7 @@ func Cause(reason string) string {
 		return Unavailable
 	case strings.HasPrefix(reason, wrongResponder):
 		return WrongResponder
-	case strings.HasPrefix(reason, rateLimited):
+	case strings.HasPrefix(reason, rateLimited), strings.HasPrefix(reason, exhausted):
 		return RateLimited
 	case strings.HasPrefix(reason, statusNotFound):
 		return StatusNotFound

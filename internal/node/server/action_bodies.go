@@ -3,6 +3,8 @@ package server
 import (
 	"github.com/go-json-experiment/json/jsontext"
 	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/assent-tx/assent/internal/protocol/reason"
 )
 
 // This file converts the descriptions of an action's response bodies. A description that cannot be converted stays
@@ -40,4 +42,22 @@ func descriptionsProto(list []string) (out []*structpb.Struct) {
 		out = append(out, object)
 	}
 	return out
+}
+
+func undoRequestBody(object *structpb.Struct, at string) (jsontext.Value, error) {
+	if object == nil {
+		return nil, nil
+	}
+	text, err := object.MarshalJSON()
+	if err != nil {
+		return nil, reason.InField(reason.New(reason.InvalidField, "set every value, and use no NaN", "it has no JSON form"), at+".undo_request")
+	}
+	return text, nil
+}
+
+func undoRequestSpec(text jsontext.Value) string {
+	if len(text) == 0 || text.Kind() == 'n' {
+		return ""
+	}
+	return descriptionSpecs([]jsontext.Value{text})[0]
 }

@@ -1,6 +1,8 @@
 package server
 
 import (
+	"encoding/base64"
+
 	"github.com/go-json-experiment/json/jsontext"
 	"google.golang.org/protobuf/proto"
 
@@ -111,6 +113,7 @@ func sizeOfService(s *rest.Service) int {
 		n += actionBytes + len(name) + len(a.Do) + len(a.Undo) + len(a.Validate) + len(a.Credential) +
 			4*(len(a.Refused)+len(a.Done)+len(a.Undone)+len(a.Retry))
 		n += sizeOfTexts(a.DoneBodies) + sizeOfTexts(a.RefusedBodies) + sizeOfTexts(a.UndoneBodies)
+		n += base64.StdEncoding.EncodedLen(len(a.Descriptors)) + len(a.UndoRequest)
 		n += sizeOfDeclaration(rest.Declaration{Params: a.Params, Locks: a.Locks})
 	}
 	for name, d := range s.Operations {

@@ -14,7 +14,7 @@ const (
 	InvalidCursor          Code = "INVALID_CURSOR"           // a history cursor that is malformed, or from another cluster
 	StaleCursor            Code = "STALE_CURSOR"             // a history cursor from before a restore
 	HistoryUnavailable     Code = "HISTORY_UNAVAILABLE"      // history is turned off or has failed at the node that would serve it
-	InvalidURL             Code = "INVALID_URL"              // not http(s), or with userinfo or fragment
+	InvalidURL             Code = "INVALID_URL"              // an unsupported scheme, or a URL with userinfo or fragment
 	RequestTooLarge        Code = "REQUEST_TOO_LARGE"        // body over the limit
 	UnsupportedContent     Code = "UNSUPPORTED_MEDIA"        // a body that is not plain JSON
 	NotFound               Code = "NOT_FOUND"                // no such transaction, service or path
@@ -58,7 +58,7 @@ const (
 	StillAnswers           Code = "STILL_ANSWERS"            // settle of a branch whose participant still responds
 	UnknownAction          Code = "UNKNOWN_ACTION"           // the service is registered without this action
 	UnknownOperation       Code = "UNKNOWN_OPERATION"        // the service declares no such operation
-	InvalidParameter       Code = "INVALID_PARAMETER"        // a payload does not match its declared parameters
+	InvalidParameter       Code = "INVALID_PARAMETER"        // a payload does not match its declared parameters, or the type of its gRPC method
 	CannotPrepare          Code = "CANNOT_PREPARE"           // operation without an action at an action-only service
 	InvalidAction          Code = "INVALID_ACTION"           // an option does not apply to when the action runs
 	InvalidOrder           Code = "INVALID_ORDER"            // "after" names an operation that is missing or cannot run first

@@ -78,7 +78,7 @@ rejections:
     - code: INVALID_URL
       http: 400
       grpc: INVALID_ARGUMENT
-      summary: not http(s), or with userinfo or fragment
+      summary: an unsupported scheme, or a URL with userinfo or fragment
       doc: Check the [rules for URLs](api.md#services).
     - code: REQUEST_TOO_LARGE
       http: 413
@@ -330,8 +330,8 @@ rejections:
     - code: INVALID_PARAMETER
       http: 400
       grpc: INVALID_ARGUMENT
-      summary: a payload does not match its declared parameters
-      doc: Give each declared parameter once, with a value of its type.
+      summary: a payload does not match its declared parameters, or the type of its gRPC method
+      doc: Give each declared parameter once, with a value of its type. For a [gRPC action](actions.md#grpc), send the request in protobuf's JSON form.
     - code: CANNOT_PREPARE
       http: 400
       grpc: FAILED_PRECONDITION

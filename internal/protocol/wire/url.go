@@ -75,9 +75,19 @@ func possibleHost(host string) bool {
 }
 
 func checkURL(raw string) error {
-	bad := func(format string, args ...any) error {
-		return reason.New(reason.InvalidURL, "use an absolute URL: http://host:port/path or https://host/path", format, args...)
+	if IsGRPC(raw) {
+		return reason.New(reason.InvalidURL, "use an http or https URL", "only the do and the undo of an action can be gRPC methods")
 	}
+	return checkActionURL(raw)
+}
+
+// checkActionURL is checkURL for a do or an undo, which may be a gRPC method.
+func checkActionURL(raw string) error {
+	hint := "use an absolute URL: http://host:port/path or https://host/path"
+	if IsGRPC(raw) {
+		hint = "use the form grpc://host:port/package.Service/Method, or grpcs:// for TLS"
+	}
+	bad := func(format string, args ...any) error { return reason.New(reason.InvalidURL, hint, format, args...) }
 	if raw == "" {
 		return bad("it is missing")
 	}
@@ -96,7 +106,7 @@ func checkURL(raw string) error {
 		return bad("it cannot be parsed")
 	case u.User != nil:
 		return bad("it has user information, which would be stored and shown")
-	case u.Scheme != "http" && u.Scheme != "https":
+	case u.Scheme != "http" && u.Scheme != "https" && !IsGRPC(raw):
 		return bad("%.200q is not http or https", raw)
 	case u.Opaque != "" || u.Hostname() == "":
 		return bad("%.200q has no host", raw)

@@ -25,6 +25,20 @@ func ReadFile(name string, limit int64) ([]byte, error) {
 	return textOf(f, name, limit)
 }
 
+// ReadBinary is like ReadFile, but returns the file's bytes unchanged.
+func ReadBinary(name string, limit int64) ([]byte, error) {
+	f, err := open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = f.Close() }() // opened read-only
+	data, err := io.ReadAll(io.LimitReader(f, limit+1))
+	if int64(len(data)) > limit {
+		return nil, fmt.Errorf("%s has more than %d bytes", name, limit)
+	}
+	return data, err
+}
+
 func open(name string) (*os.File, error) {
 	f, err := os.Open(name)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -1,7 +1,7 @@
 // Package rmhttp implements the HTTP/JSON callback protocol for participants. It encodes a call, sends
-// it over a pooled connection, and decodes the response.
+// it over a pooled connection, and decodes the response. It also calls actions that are gRPC methods.
 //
-// Responses are interpreted only in decode.go, finish.go, action.go and sign.go. Anything that is not a
+// Responses are interpreted only in decode.go, finish.go, action.go, grpc.go and sign.go. Anything that is not a
 // definite response under the participant contract is rm.Indefinite, and the call is retried. Package
 // rm/queue decides when a call is sent.
 //
@@ -19,6 +19,7 @@
 //   - answer.go, decode.go, finish.go: parsing and interpreting a response's JSON
 //   - action.go: requests and responses of actions
 //   - body.go, page.go, mask.go: an action's body: decoding it, recognizing HTML, masking secrets
+//   - grpc.go, grpc_channel.go, grpc_pool.go: the call of a gRPC action, its connection, and how calls share those
 //   - retry_after.go: the delay that a response requests
 //   - listing.go: the listing of prepared branches
 package rmhttp

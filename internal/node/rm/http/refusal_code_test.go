@@ -14,8 +14,8 @@ func TestOnlyAValidCodeIsPassedOnAndTheRefusalAlwaysCounts(t *testing.T) {
 			"vote":          decodePrepare(200, body(`{"vote":"no","code":%s}`), false),
 			"vote in a 409": decodePrepare(409, body(`{"vote":"no","code":%s}`), false),
 			"execute":       decodeExecute(200, body(`{"executed":false,"code":%s}`), 1),
-			"action":        refusedAction(422, body(`{"reason":"no","code":%s}`)),
-			"provider":      refusedAction(402, body(`{"error":{"code":%s}}`)),
+			"action":        (&actionReading{status: 422}).refused(body(`{"reason":"no","code":%s}`)),
+			"provider":      (&actionReading{status: 402}).refused(body(`{"error":{"code":%s}}`)),
 		} {
 			if r.Code != want || r.Kind != rm.No && r.Kind != rm.Refused {
 				t.Errorf("%s with the code %s: %+v", name, value, r)

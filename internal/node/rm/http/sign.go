@@ -15,8 +15,12 @@ import (
 
 // sign signs a request, whose header must be complete. It returns false if this node has no signing keys.
 func (t *Transport) sign(r *outgoing, c *rm.Call) bool {
-	if t.signingKeys == nil {
+	keys := t.pool.cfg.ServiceKeys
+	if keys == nil && t.signingKeys == nil {
 		return false
+	}
+	if keys == nil {
+		keys = t.serviceKeys.Of(t.signingKeys(), c.Service)
 	}
 	about := signature.InDoubt
 	if c.Phase != rm.List {
@@ -25,7 +29,7 @@ func (t *Transport) sign(r *outgoing, c *rm.Call) bool {
 	if c.Phase.Acts() {
 		about.Action = c.Action
 	}
-	signature.Sign(r, t.serviceKeys.Of(t.signingKeys(), c.Service), about, time.Now(), r.body)
+	signature.Sign(r, keys, about, time.Now(), r.body)
 	return true
 }
 

@@ -205,6 +205,9 @@ func wantedKind(t reflect.Type) string {
 	case reflect.Uint32, reflect.Uint64:
 		return "an integer of 0 or more"
 	case reflect.Slice:
+		if t == reflect.TypeFor[[]byte]() {
+			return "a file's content in base64"
+		}
 		return "an array"
 	case reflect.Struct, reflect.Map:
 		return "an object"
