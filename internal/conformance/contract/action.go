@@ -21,7 +21,11 @@ type Action struct {
 	Succeed, Refuse, Invalid Payload
 	Throw, Swallow           Payload // as in Target
 	Undo, AtLeastOnce        bool
+
+	GRPC *rm.Action // nil for an HTTP action. It may have an undo without a tombstone, and then Undo is false
 }
+
+func (a *Action) hasUndo() bool { return a.Undo || a.GRPC != nil && a.GRPC.UndoURL != "" }
 
 // actionCase is one case for actions.
 type actionCase struct {
@@ -54,13 +58,16 @@ func (e *actionEnv) invocation(build func(string) json.RawMessage) invocation {
 }
 
 func (e *actionEnv) invocationAt(at time.Time, build func(string) json.RawMessage) invocation {
-	return invocation{branch: e.branchAt(at, build), target: e.target, afterCommit: !e.target.Undo}
+	return invocation{branch: e.branchAt(at, build), target: e.target, afterCommit: !e.target.hasUndo()}
 }
 
 var actionPhases = map[string]rm.Phase{"do": rm.Do, "undo": rm.Undo, "validate": rm.Validate}
 
 // send makes one attempt of a call; it may be used from any goroutine.
 func (in invocation) send(phase string) response {
+	if in.target.GRPC != nil {
+		return in.sendGRPC(phase)
+	}
 	e := in.env
 	body := []byte(in.payloads[0])
 	if phase == "undo" {
@@ -154,6 +161,15 @@ func (in invocation) race(phases ...string) (responses []response, attempts int)
 
 // effects checks the number of effects. Unlike a prepared branch, an action has no reservations to count.
 func (in invocation) effects(want int) { in.count("effects", in.env.suite.target.Effects, want) }
+
+// rounds returns how often a case repeats a race. A gRPC method has no SDK that serializes duplicates, and one race can
+// miss the short time between a handler's lookup of the key and its insert.
+func (a *Action) rounds() int {
+	if a.GRPC != nil {
+		return 10
+	}
+	return 1
+}
 
 // tookEffect checks the effects after the given number of attempts of a do that succeeded.
 func (in invocation) tookEffect(attempts int) {

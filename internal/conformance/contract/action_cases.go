@@ -25,12 +25,17 @@ var actionCases = []actionCase{
 		e.repeatDo(e.restart)
 	}},
 	{name: "concurrent dos keep the promise", doc: actionDoc, run: func(e *actionEnv) {
-		in := e.invocation(e.target.Succeed)
-		responses, attempts := in.race(slices.Repeat([]string{"do"}, 8)...)
-		for _, r := range responses {
-			e.check(r, "a concurrent do", "executed")
+		for range e.target.rounds() {
+			in := e.invocation(e.target.Succeed)
+			responses, attempts := in.race(slices.Repeat([]string{"do"}, 8)...)
+			for _, r := range responses {
+				e.check(r, "a concurrent do", "executed")
+			}
+			in.tookEffect(attempts)
+			if e.target.GRPC != nil { // the undo's request is built from whichever result arrives
+				e.sameResults("concurrent", responses...)
+			}
 		}
-		in.tookEffect(attempts)
 	}},
 	{name: "branches of one transaction are separate", doc: actionDoc, run: func(e *actionEnv) {
 		first, second := e.invocation(e.target.Succeed), e.invocation(e.target.Succeed)
@@ -51,7 +56,7 @@ var actionCases = []actionCase{
 			in.effects(0)
 		}
 	}},
-	{name: "a malformed call has no effect", doc: actionDoc, run: func(e *actionEnv) {
+	{name: "a malformed call has no effect", doc: actionDoc, needs: []feature{overHTTP}, run: func(e *actionEnv) {
 		in := e.invocation(e.target.Succeed)
 		payload := in.payloads[0]
 		in.payloads = []json.RawMessage{payload[:len(payload)-1]}
@@ -61,7 +66,7 @@ var actionCases = []actionCase{
 		e.check(in.try("do"), "do with a truncated payload", "indefinite", "refused")
 		in.effects(0)
 	}},
-	{name: "undo compensates once", doc: actionDoc, needs: []feature{undoes}, run: func(e *actionEnv) {
+	{name: "undo compensates once", doc: actionDoc, needs: []feature{compensates}, run: func(e *actionEnv) {
 		in := e.invocation(e.target.Succeed)
 		in.result = in.must("do", rm.Executed).Results[0]
 		for range 2 {
@@ -69,6 +74,11 @@ var actionCases = []actionCase{
 			in.effects(0)
 			in.deliver("do") // a late copy, whose response no longer matters
 			in.effects(0)
+		}
+		if !e.target.Undo { // with a tombstone, another case races the undos
+			for range e.target.rounds() {
+				e.raceUndos()
+			}
 		}
 	}},
 	{name: "undo does not depend on the result that it is sent", doc: tombstoneDoc, needs: []feature{undoes}, run: func(e *actionEnv) {
@@ -151,6 +161,13 @@ var actionCases = []actionCase{
 		for _, phase := range phases {
 			in.denied(phase)
 			in.effects(0)
+		}
+		if e.target.hasUndo() && !e.target.Undo { // such an undo is sent only with the result of a do
+			signed := in
+			signed.unsigned = false
+			in.result = signed.must("do", rm.Executed).Results[0]
+			in.denied("undo")
+			in.effects(1)
 		}
 	}},
 	{name: "a signature covers the action and its headers", doc: signedDoc, needs: []feature{signs, identifies}, run: func(e *actionEnv) {
@@ -238,7 +255,28 @@ func (e *actionEnv) repeatDo(between func()) {
 	second, more := in.deliver("do")
 	e.check(second, "a repeated do", "executed")
 	in.tookEffect(attempts + more)
-	if !e.target.AtLeastOnce && !bytes.Equal(first.Results[0], second.Results[0]) {
-		e.Fatalf("a repeated do returned %s, but the first returned %s", second, first)
+	e.sameResults("repeated", first, second)
+}
+
+// sameResults checks that the copies of one do have returned the same result.
+func (e *actionEnv) sameResults(how string, responses ...response) {
+	if e.target.GRPC != nil { // a code that is listed in "done" has no result
+		responses = slices.DeleteFunc(responses, func(r response) bool { return r.Results[0] == nil })
 	}
+	for _, r := range responses {
+		if first := responses[0]; !e.target.AtLeastOnce && !bytes.Equal(first.Results[0], r.Results[0]) {
+			e.Fatalf("a %s do returned %s, but the first returned %s", how, r, first)
+		}
+	}
+}
+
+// raceUndos delivers concurrent copies of one undo.
+func (e *actionEnv) raceUndos() {
+	in := e.invocation(e.target.Succeed)
+	in.result = in.must("do", rm.Executed).Results[0]
+	responses, _ := in.race(slices.Repeat([]string{"undo"}, 8)...)
+	for _, r := range responses {
+		e.check(r, "a concurrent undo", "done")
+	}
+	in.effects(0)
 }

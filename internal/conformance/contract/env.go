@@ -159,11 +159,11 @@ func (b *branch) callFor(patience time.Duration, phase string) response {
 	return retry(patience, func() response { return b.env.post(phase, b.last-b.first, body, b.key(phase)) })
 }
 
-// retry repeats an attempt while it gets a 503.
+// retry repeats an attempt while the service is busy.
 func retry(patience time.Duration, attempt func() response) (a response) {
 	conformance.Poll(patience, func() bool {
 		a = attempt()
-		return a.status != http.StatusServiceUnavailable
+		return !a.busy
 	})
 	return a
 }
@@ -218,6 +218,7 @@ func (e *env) exchange(timeout time.Duration, method, url string, h http.Header,
 	received, err := io.ReadAll(io.LimitReader(resp.Body, rm.MaxAnswerBytes+1))
 	a = response{
 		status:      resp.StatusCode,
+		busy:        resp.StatusCode == http.StatusServiceUnavailable,
 		contentType: resp.Header.Get("Content-Type"),
 		identity:    resp.Header.Get(rm.IdentityHeader),
 		body:        string(received),

@@ -14,7 +14,8 @@ var phases = map[string]rm.Phase{
 
 // response is a participant's response.
 type response struct {
-	status      int // 0 if there was no response
+	status      int  // 0 if there was no HTTP response; Reason then describes what happened
+	busy        bool // the service has put the call off, as with a 503
 	contentType string
 	identity    string // as echoed in the header
 	body        string

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/conformance"
+	rmhttp "github.com/assent-tx/assent/internal/node/rm/http"
+	"github.com/assent-tx/assent/internal/protocol/signature"
 )
 
 // DefaultCluster is always the same, for participants that bind their data to the first cluster that calls.
@@ -80,6 +82,8 @@ type Suite struct {
 	client      *http.Client
 	base        string
 	incarnation uint32
+
+	signedGRPC, unsignedGRPC *rmhttp.Transport // nil without a gRPC action
 }
 
 // New returns the suite for a target. The caller must Close it after running cases.
@@ -105,11 +109,24 @@ func New(target *Target) *Suite {
 		t.DisableCompression = true
 		s.client.Transport = t
 	}
+	if target.Action.GRPC != nil {
+		var signing rmhttp.Config
+		if key, err := signature.ParseKey(target.Key); err == nil {
+			signing.ServiceKeys = []signature.Key{key}
+		}
+		s.signedGRPC, s.unsignedGRPC = rmhttp.New(signing), rmhttp.New(rmhttp.Config{})
+	}
 	return s
 }
 
 // Close closes the suite's connections.
-func (s *Suite) Close() { s.client.CloseIdleConnections() }
+func (s *Suite) Close() {
+	s.client.CloseIdleConnections()
+	if s.signedGRPC != nil {
+		s.signedGRPC.Close()
+		s.unsignedGRPC.Close()
+	}
+}
 
 // token returns the fencing token of the given grant.
 func (s *Suite) token(grant int) string {
@@ -213,6 +230,8 @@ var (
 	hasInvalid   = feature{"invalid payloads", func(t *Target) bool { return len(t.Invalid) > 0 }}
 
 	acts           = feature{"an action", func(t *Target) bool { return t.Action.Succeed != nil }}
+	overHTTP       = feature{"an HTTP action", func(t *Target) bool { return t.Action.GRPC == nil }}
+	compensates    = feature{"an undo", func(t *Target) bool { return t.Action.hasUndo() }}
 	undoes         = feature{"an undo with a tombstone", func(t *Target) bool { return t.Action.Undo }}
 	validates      = feature{"validate", func(t *Target) bool { return t.Action.Invalid != nil }}
 	atMostOnce     = feature{"an action that takes effect once", func(t *Target) bool { return !t.Action.AtLeastOnce }}

@@ -17,7 +17,9 @@ import (
 
 	"github.com/assent-tx/assent/internal/conformance"
 	"github.com/assent-tx/assent/internal/conformance/contract"
+	rmhttp "github.com/assent-tx/assent/internal/node/rm/http"
 	"github.com/assent-tx/assent/internal/protocol/signature"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/text/input"
 	"github.com/assent-tx/assent/internal/text/yamlfile"
 )
@@ -38,8 +40,9 @@ type casesFile struct {
 		Commit   template `yaml:"commit"`
 	} `yaml:"payloads"`
 	Action struct {
-		Name     string `yaml:"name"`
-		Undo     bool   `yaml:"undo"`
+		Name     string     `yaml:"name"`
+		Undo     bool       `yaml:"undo"`
+		GRPC     grpcAction `yaml:"grpc"`
 		Payloads struct {
 			Add     template `yaml:"add"`
 			Refuse  template `yaml:"refuse"`
@@ -64,8 +67,8 @@ See docs/reference/conformance.md#checking-reservations.`
 // RunService tests the service at baseURL, which the named file describes. An error means that the suite could not run.
 func RunService(ctx context.Context, baseURL, file string, o conformance.Options) (*conformance.Report, error) {
 	u, err := url.Parse(baseURL)
-	if err != nil || u.Host == "" || u.User != nil || u.Scheme != "http" && u.Scheme != "https" {
-		return nil, errors.New("--url is not a URL such as http://127.0.0.1:8080/assent, without a user")
+	if err != nil || u.Host == "" || u.User != nil || u.Scheme != "http" && u.Scheme != "https" && !wire.IsGRPC(baseURL) {
+		return nil, errors.New("--url is not a URL such as http://127.0.0.1:8080/assent or grpc://127.0.0.1:50051, without a user")
 	}
 	f, err := readCasesFile(file)
 	if err != nil {
@@ -95,17 +98,30 @@ func RunService(ctx context.Context, baseURL, file string, o conformance.Options
 func probe(ctx context.Context, target *contract.Target, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+	err := ping(ctx, target, timeout)
+	if err != nil {
+		return fmt.Errorf("the service does not respond at --url: %w", err)
+	}
+	if _, err = target.Effects(ctx, "none"); err == nil && target.Reserved != nil {
+		_, err = target.Reserved(ctx, "none")
+	}
+	return err
+}
+
+// ping accepts any response from the service.
+func ping(ctx context.Context, target *contract.Target, timeout time.Duration) error {
+	if target.Action.GRPC != nil {
+		transport := rmhttp.New(rmhttp.Config{})
+		defer transport.Close()
+		return transport.Ping(target.BaseURL, timeout)
+	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodHead, target.BaseURL, http.NoBody)
 	if err != nil {
 		return err
 	}
-	resp, err := target.Client.Transport.RoundTrip(req) // any response will do
-	if err != nil {
-		return fmt.Errorf("the service does not respond at --url: %w", err)
-	}
-	_ = resp.Body.Close()
-	if _, err = target.Effects(ctx, "none"); err == nil && target.Reserved != nil {
-		_, err = target.Reserved(ctx, "none")
+	resp, err := target.Client.Transport.RoundTrip(req)
+	if err == nil {
+		_ = resp.Body.Close()
 	}
 	return err
 }
@@ -172,6 +188,9 @@ func (f *casesFile) target(baseURL string) (*contract.Target, error) {
 			return nil, fmt.Errorf("key_file: %w", err)
 		}
 		t.Key = keys[0].Text()
+	}
+	if err := f.addGRPC(t); err != nil {
+		return nil, err
 	}
 	serviceFeatures := []string{"status", "one_phase", "in_doubt", "execute", "require_outcome", "results"}
 	return t, applyFeatures(t, f.Features, slices.Concat(serviceFeatures, programFeatures))
