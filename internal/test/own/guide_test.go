@@ -102,12 +102,14 @@ func TestGuideShowsThisCode(t *testing.T) {
 	check(t, err)
 	gorm, err := os.ReadFile("../../../examples/gorm/shop.go")
 	check(t, err)
+	overGRPC, err := os.ReadFile("join_grpc_test.go")
+	check(t, err)
 	blocks := strings.Split(string(guide), "```go\n")[1:]
-	if len(blocks) != 5 {
-		t.Fatalf("the guide has %d blocks of Go, want 5", len(blocks))
+	if len(blocks) != 6 {
+		t.Fatalf("the guide has %d blocks of Go, want 6", len(blocks))
 	}
 	for _, block := range blocks {
-		if code, _, _ := strings.Cut(block, "```"); !strings.Contains(string(source)+string(gorm), code) {
+		if code, _, _ := strings.Cut(block, "```"); !strings.Contains(string(source)+string(gorm)+string(overGRPC), code) {
 			t.Errorf("not in a tested file:\n%s", code)
 		}
 	}

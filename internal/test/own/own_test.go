@@ -79,6 +79,7 @@ func TestOwnBranches(t *testing.T) {
 		"abort before the work": s.abortBeforeWork, "lost response to PREPARE": s.lostPrepare,
 		"retried join": s.retriedJoin, "no connection": s.noConnection, "missing tables": s.missingTables, "spare connections": s.spareConnections,
 		"holder of a key connects": s.holderConnects, "pgxpool": s.pgxPool, "canceled at every step": s.canceledAtEveryStep,
+		"join over gRPC":        s.joinOverGRPC,
 		"abort behind a pooler": s.abortBehindPooler, "statement without a context": s.timeoutEndsStatementWithoutContext,
 		"agent of one test": s.agentOfOneTest, "pool timeouts": s.poolTimeouts,
 	} {
