@@ -1,6 +1,7 @@
 #!/bin/sh
 # Checks the API definition, and generates the Go code and api/openapi.json
-# from it. The tools' versions are pinned in tools.mod.
+# from it. It also generates the files of examples/checkout.
+# The tools' versions are pinned in tools.mod.
 #   scripts/proto.sh          generate
 #   scripts/proto.sh --check  fail if an input or output has changed since then
 #
@@ -9,8 +10,8 @@ set -eu
 cd "$(dirname "$0")/.."
 
 checksums() {
-	find api scripts/openapi -type f \( -name '*.proto' -o -name '*.pb.go' -o -name openapi.json -o -name main.go \) |
-		LC_ALL=C sort | xargs cksum buf.yaml buf.gen.yaml tools.mod scripts/proto.sh
+	find api examples/checkout -type f \( -name '*.proto' -o -name '*.pb.go' -o -name '*.binpb' -o -name openapi.json \) |
+		LC_ALL=C sort | xargs cksum buf.yaml buf.gen.yaml tools.mod scripts/proto.sh scripts/openapi/main.go examples/checkout/buf.gen.yaml
 }
 
 if [ "${1:-}" = --check ]; then
@@ -23,6 +24,8 @@ fi
 buf="go tool -modfile=tools.mod buf"
 $buf lint
 $buf generate
+$buf generate examples/checkout --template examples/checkout/buf.gen.yaml
+$buf build examples/checkout --exclude-source-info -o examples/checkout/checkout.binpb
 go run ./scripts/openapi api/assent/v1/assent.openapi.json api/openapi.json
 rm api/assent/v1/assent.openapi.json
 checksums >api/generated.sum
