@@ -161,7 +161,13 @@ func (g *Registrar) giveUp(ctx context.Context, r *Registration) func(error) boo
 
 // register registers an instance that is missing.
 func (g *Registrar) register(ctx context.Context) error {
-	accepted, err := g.current.register(ctx, g.nodes, g.service, g.giveUp(ctx, &g.current))
+	giveUp := g.giveUp(ctx, &g.current)
+	accepted, err := g.current.register(ctx, g.nodes, g.service, func(err error) bool {
+		if registry.IsAdopted(err) {
+			agentlink.ReportAdopted(ctx)
+		}
+		return giveUp(err)
+	})
 	if err != nil {
 		return err
 	}

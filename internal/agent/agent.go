@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
+	"github.com/assent-tx/assent/internal/sdk/agentlink"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -31,6 +32,7 @@ type Agent struct {
 	warned    map[string]bool // branches for which a warning has been logged
 
 	registered atomic.Bool   // the coordinator has accepted a registration of this process
+	adopted    atomic.Bool   // the coordinator has stored such a registration while the service was draining
 	announced  chan struct{} // receives a value after a registration
 }
 
@@ -126,7 +128,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	}
 	defer swept.Wait()
 	defer cancel()
-	return a.registrar.Run(ctx)
+	return a.registrar.Run(agentlink.OnAdopted(ctx, func() { a.adopted.Store(true) }))
 }
 
 // requestComparison has the coordinator verify a database that decides local commits, once the agent has registered.

@@ -2,15 +2,20 @@ package agent
 
 import (
 	"context"
+	"maps"
 	"net/http"
 	"net/url"
+	"slices"
+
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 // operationsStatus is the part of the coordinator's description of a service that concerns a change to the
 // declared operations.
 type operationsStatus struct {
-	Pending   bool     `json:"operations_pending"`
-	Unchanged []string `json:"unchanged_operations"`
+	State     wire.ServiceState `json:"state"`
+	Pending   bool              `json:"operations_pending"`
+	Unchanged []string          `json:"unchanged_operations"`
 }
 
 func (a *Agent) operationsStatus(ctx context.Context) (status operationsStatus, err error) {
@@ -29,9 +34,14 @@ func (a *Agent) OperationsPending(ctx context.Context) (bool, error) {
 // uses such an operation holds the locks that this agent has declared for the operation. An earlier version
 // of the coordinator reports none.
 func (a *Agent) UnchangedOperations(ctx context.Context) ([]string, error) {
-	if !a.registered.Load() { // the coordinator would compare only the declarations of other processes
+	if !a.registered.Load() && !a.adopted.Load() { // the coordinator would compare only the declarations of other processes
 		return nil, nil
 	}
 	status, err := a.operationsStatus(ctx)
+	// During a drain, SyncRegistration waits for the removal, and the removal waits for the open transactions. So their
+	// operations must not wait for SyncRegistration.
+	if err == nil && status.State == wire.ServiceDraining && !status.Pending {
+		return slices.Sorted(maps.Keys(a.registration().Operations)), nil
+	}
 	return status.Unchanged, err
 }
