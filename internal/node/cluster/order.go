@@ -21,7 +21,7 @@ const orderHeadTimeout = time.Second
 // transaction at the head of that queue. Errors are ignored, because t must stay readable while the queue's shard is
 // unavailable or is led by an older version.
 func (c *Cluster) addQueueHeads(ctx context.Context, t *wire.Transaction) {
-	ctx, cancel := context.WithTimeout(ctx, orderHeadTimeout)
+	ctx, cancel := sideLookup(ctx, orderHeadTimeout)
 	defer cancel()
 	for i := range t.Branches {
 		if b := &t.Branches[i]; b.Queued {
