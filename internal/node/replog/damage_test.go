@@ -4,6 +4,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -461,5 +462,43 @@ func TestOpenRejectsMissingFilesAndDamagedSnapshots(t *testing.T) {
 	}
 	if _, err := opens(t, dir); err != nil {
 		t.Errorf("the intact directory: %v", err)
+	}
+}
+
+func TestDamagedSnapshotThatIsNeverLoadedStopsNothing(t *testing.T) {
+	dir := snapshotted(t)
+	damagedFile := theFile(t, dir, snapshotsDir+"/0/*"+snapSuffix)
+	// run opens the log, calls meanwhile, and then truncates the log behind a new snapshot.
+	run := func(meanwhile func()) {
+		t.Helper()
+		var logged strings.Builder
+		cfg := config(dir, newRecorder())
+		cfg.TrailingEntries, cfg.Logger = 1, slog.New(slog.NewTextHandler(&logged, nil))
+		l := open(t, cfg)
+		lead(t, l.Group(0))
+		meanwhile()
+		mustPropose(t, l.Group(0), "later")
+		if err := l.RenewSnapshot(0); err != nil {
+			t.Fatal(err)
+		}
+		if s := l.Group(0).Stats(); s.FirstIndex != s.LastIndex {
+			t.Errorf("the log still has the entries %d to %d", s.FirstIndex, s.LastIndex)
+		}
+		closeLog(t, l)
+		if !strings.Contains(logged.String(), filepath.Base(damagedFile)) {
+			t.Errorf("the damage is not logged:\n%s", &logged)
+		}
+	}
+
+	run(func() { write(t, damagedFile, nil) })
+	if _, err := os.Stat(damagedFile); err != nil {
+		t.Fatalf("the damaged file is one of the two newest snapshots: %v", err)
+	}
+	if _, snapshot, err := stoppedGroup(t, dir); err != nil || !strings.Contains(string(snapshot), "later") {
+		t.Errorf("salvage reads the snapshot %q: %v", snapshot, err)
+	}
+	run(func() {})
+	if _, err := os.Stat(damagedFile); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("the damaged file is not deleted in its turn: %v", err)
 	}
 }

@@ -142,7 +142,7 @@ func (l *Log) restoreGroups(r *Restoration) ([]floorPosition, error) {
 			return nil, err
 		}
 		floor[shard] = floorPosition{last: max(index, 1), term: r.Term}
-		snaps, err := openSnapStore(l.disk, snapshots, shard, l.cfg.RetainSnapshots)
+		snaps, err := openSnapStore(l.disk, snapshots, shard, l.cfg.RetainSnapshots, l.cfg.Logger)
 		if err != nil {
 			return nil, err
 		}

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"log/slog"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -25,6 +26,7 @@ import (
 // little-endian.
 const (
 	snapMagic      = "assent-snapshot-1\n"
+	snapIDFormat   = "%020d-%020d" // the term and the index of the last entry that the snapshot covers
 	snapSuffix     = ".snap"
 	snapTmpSuffix  = ".snap.tmp"
 	snapFrameBytes = 256 << 10
@@ -39,6 +41,7 @@ type snapStore struct {
 	disk   vfs.FS
 	dir    string
 	retain int
+	logger *slog.Logger
 	// index is the last log index that the newest durable snapshot covers, or 0 if there is no snapshot. index is
 	// updated before the Raft library truncates the entries that the snapshot covers.
 	index atomic.Uint64
@@ -59,8 +62,8 @@ type snapMeta struct {
 
 var _ raft.SnapshotStore = (*snapStore)(nil)
 
-func openSnapStore(disk vfs.FS, parent string, shard uint32, retain int) (*snapStore, error) {
-	s := &snapStore{disk: disk, dir: disk.PathJoin(parent, fmt.Sprint(shard)), retain: retain}
+func openSnapStore(disk vfs.FS, parent string, shard uint32, retain int, logger *slog.Logger) (*snapStore, error) {
+	s := &snapStore{disk: disk, dir: disk.PathJoin(parent, fmt.Sprint(shard)), retain: retain, logger: logger}
 	if err := disk.MkdirAll(s.dir, dirMode); err != nil {
 		return nil, err
 	}
@@ -91,7 +94,7 @@ func (s *snapStore) Create(version raft.SnapshotVersion, index, term uint64, con
 		return nil, fmt.Errorf("snapshot version %d", version)
 	}
 	meta := raft.SnapshotMeta{
-		Version: version, ID: fmt.Sprintf("%020d-%020d", term, index), Index: index, Term: term,
+		Version: version, ID: fmt.Sprintf(snapIDFormat, term, index), Index: index, Term: term,
 		Configuration: configuration, ConfigurationIndex: configurationIndex,
 	}
 	header, err := json.Marshal(snapMeta{meta, s.logEnd != nil && index > s.logEnd()})
@@ -117,35 +120,57 @@ func (s *snapStore) Create(version raft.SnapshotVersion, index, term uint64, con
 // List returns only the newest snapshot. Otherwise the Raft library could fall back to an older snapshot at startup,
 // although the entries that follow the older snapshot have been truncated.
 func (s *snapStore) List() ([]*raft.SnapshotMeta, error) {
-	metas, err := s.all()
-	return metas[:min(1, len(metas))], err
+	files, err := s.files()
+	if err != nil || len(files) == 0 {
+		return nil, err
+	}
+	meta, r, err := s.open(files[0].id)
+	if err != nil {
+		return nil, err
+	}
+	return []*raft.SnapshotMeta{meta}, r.Close()
 }
 
-// all returns the snapshots, newest first.
-func (s *snapStore) all() ([]*raft.SnapshotMeta, error) {
+// snapFile is what the name of a snapshot's file says about the snapshot.
+type snapFile struct {
+	id          string
+	term, index uint64
+}
+
+// files returns the snapshots, newest first. It reads only the files' names, so that a damaged snapshot causes no error
+// unless it is loaded.
+func (s *snapStore) files() ([]snapFile, error) {
 	names, err := s.disk.List(s.dir)
 	if err != nil {
 		return nil, err
 	}
-	var metas []*raft.SnapshotMeta
+	var files []snapFile
 	for _, name := range names {
-		id, ok := strings.CutSuffix(name, snapSuffix)
-		if !ok {
-			continue
+		var f snapFile
+		_, err := fmt.Sscanf(name, snapIDFormat, &f.term, &f.index)
+		f.id = fmt.Sprintf(snapIDFormat, f.term, f.index)
+		if err == nil && name == f.id+snapSuffix {
+			files = append(files, f)
 		}
-		meta, r, err := s.Open(id)
-		if err != nil {
-			return nil, err
-		}
-		if err := r.Close(); err != nil {
-			return nil, err
-		}
-		metas = append(metas, meta)
 	}
-	slices.SortFunc(metas, func(a, b *raft.SnapshotMeta) int {
-		return cmp.Or(cmp.Compare(b.Index, a.Index), cmp.Compare(b.Term, a.Term))
+	slices.SortFunc(files, func(a, b snapFile) int {
+		return cmp.Or(cmp.Compare(b.index, a.index), cmp.Compare(b.term, a.term))
 	})
-	return metas, nil
+	return files, nil
+}
+
+// newestBytes returns the size of the newest snapshot's file, even if the file is damaged. It returns 0 if there is no
+// snapshot.
+func (s *snapStore) newestBytes() (uint64, error) {
+	files, err := s.files()
+	if err != nil || len(files) == 0 {
+		return 0, err
+	}
+	info, err := s.disk.Stat(s.path(files[0].id))
+	if err != nil {
+		return 0, err
+	}
+	return uint64(info.Size()), nil
 }
 
 // Open returns a snapshot's metadata and a reader that verifies checksums.
@@ -219,16 +244,33 @@ func (s *snapStore) endsAt(index, term uint64) {
 
 // prune removes all but the newest s.retain snapshots.
 func (s *snapStore) prune() error {
-	metas, err := s.all()
+	s.reportDamage()
+	files, err := s.files()
 	if err != nil {
 		return err
 	}
-	for _, meta := range metas[min(s.retain, len(metas)):] {
-		if err := s.disk.Remove(s.path(meta.ID)); err != nil {
+	for _, f := range files[min(s.retain, len(files)):] {
+		if err := s.disk.Remove(s.path(f.id)); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// reportDamage logs each older snapshot that cannot be opened. Such a snapshot is never loaded, but its damage may be
+// the first sign of a failing disk. Only the header and the end of a file are checked, because reading unused data would
+// delay every start and every truncation.
+func (s *snapStore) reportDamage() {
+	files, _ := s.files() // recover and prune return this error
+	for _, f := range files[min(1, len(files)):] {
+		_, r, err := s.open(f.id)
+		if err == nil {
+			err = r.Close()
+		}
+		if err != nil {
+			s.logger.Warn("an older snapshot is damaged; it is not needed, and a later snapshot replaces it", "error", err, "hint", "check the disk")
+		}
+	}
 }
 
 type snapSink struct {

@@ -93,14 +93,12 @@ func (l *Log) RenewSnapshot(shard uint32) error {
 // truncateLog takes a snapshot and truncates the log, keeping the last trailing entries. It does nothing if the disk
 // may lack the space for a snapshot.
 func (g *group) truncateLog(trailing uint64) error {
-	metas, err := g.snaps.List()
+	size, err := g.snaps.newestBytes()
 	if err != nil {
 		return err
 	}
-	if len(metas) > 0 {
-		if u, err := g.log.disk.GetDiskUsage(g.log.cfg.Dir); err == nil && u.AvailBytes < 2*uint64(metas[0].Size) {
-			return nil // skip the snapshot, because running out of space while writing it would end the process
-		}
+	if u, err := g.log.disk.GetDiskUsage(g.log.cfg.Dir); err == nil && u.AvailBytes < 2*size {
+		return nil // skip the snapshot, because running out of space while writing it would end the process
 	}
 	if err := g.setTrailing(trailing); err != nil {
 		return err

@@ -231,7 +231,7 @@ func noSnapshots(t testing.TB) (*vfs.MemFS, *snapStore) {
 	if err := disk.MkdirAll("s", 0o700); err != nil {
 		t.Fatal(err)
 	}
-	s, err := openSnapStore(disk, "s", 0, 2)
+	s, err := openSnapStore(disk, "s", 0, 2, quiet())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -295,14 +295,14 @@ func TestSnapshotFilesRoundTripAndOldOnesAreDeleted(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	metas, err := s.all()
-	if err != nil || len(metas) != 2 || metas[0].Index != 12 || metas[1].Index != 11 || metas[0].Configuration.Servers[0].ID != "a" {
-		t.Fatalf("%d snapshots, %v", len(metas), err)
+	files, err := s.files()
+	if err != nil || len(files) != 2 || files[0].index != 12 || files[1].index != 11 {
+		t.Fatalf("%d snapshots, %v", len(files), err)
 	}
-	if newest, err := s.List(); err != nil || len(newest) != 1 || newest[0].Index != 12 {
+	if newest, err := s.List(); err != nil || len(newest) != 1 || newest[0].Index != 12 || newest[0].Configuration.Servers[0].ID != "a" {
 		t.Errorf("List gives %d snapshots, %v", len(newest), err)
 	}
-	meta, r, err := s.Open(metas[0].ID)
+	meta, r, err := s.Open(files[0].id)
 	if err != nil {
 		t.Fatal(err)
 	}
