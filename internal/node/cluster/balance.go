@@ -145,9 +145,10 @@ func (c *Cluster) view(r *running) (v placement.View, behind map[uint32]bool, ok
 			}
 			there, up := statuses[m.Member]
 			o := slices.IndexFunc(there.Shards, func(o shardStatus) bool { return o.Shard == i })
-			// A replica that is set aside (has diverged) never counts as caught up, so it is neither promoted nor
-			// chosen to lead.
-			if o >= 0 && !there.Shards[o].SetAside && there.Shards[o].Applied+caughtUpEntries >= st.Shards[at].Last {
+			// A learner that counts as caught up may be promoted, and a voter may be chosen to lead. So a replica that
+			// has diverged never counts, and neither does a voter that must not lead.
+			excluded := there.shard(i).SetAside || m.Voter && c.isBarred(r, m.Member, i)
+			if o >= 0 && !excluded && there.Shards[o].Applied+caughtUpEntries >= st.Shards[at].Last {
 				s.CaughtUp = append(s.CaughtUp, m.Member)
 			}
 			if o >= 0 && there.Shards[o].Unfit || c.impaired(m.Member) {

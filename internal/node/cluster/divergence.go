@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/node/replog"
 )
 
 // Replicas detect divergence by hashing their state at the same log index. Each replica reports its hash in its node's
@@ -14,7 +15,8 @@ import (
 //
 // A replica that contradicts the logged hash is "set aside": it reports no more hashes, and must not act as the leader.
 // The replica remains a Raft voter. It may even win an election, because it may be the only live voter with the latest
-// entries. The replica then replicates those entries, and transfers the leadership.
+// entries. The replica then replicates those entries, and transfers the leadership. A node whose replica of shard 0 is
+// set aside does the same in all its shards; see driver.Driver.IsBarred.
 
 func (c *Cluster) watchDivergence() {
 	r := c.running.Load()
@@ -24,7 +26,7 @@ func (c *Cluster) watchDivergence() {
 	for {
 		changed := c.changes()
 		for i := range r.driver.Shards() {
-			if r.driver.Comparison(i).SetAside {
+			if r.driver.IsBarred(i) {
 				c.standAside(r, i)
 			}
 			agreed, disputed := c.tally(r, i)
@@ -113,7 +115,7 @@ func decodeHashes(reports []hashReport) (hashes []txn.PointHash) {
 	return hashes
 }
 
-// standAside handles a local replica that has diverged. It gives up the shard's leadership if this node leads, and adds
+// standAside handles a local replica that must not lead. It gives up the shard's leadership if this node leads, and adds
 // this node to the gossiped list of diverged members.
 func (c *Cluster) standAside(r *running, shard uint32) {
 	if r.log.Group(shard).Leader() == c.self.Member {
@@ -124,8 +126,7 @@ func (c *Cluster) standAside(r *running, shard uint32) {
 	c.mergeNotes(r, notes{Diverged: []string{c.self.Member}})
 }
 
-// isSetAside reports whether a member's replica of a shard is barred from leading because its state has diverged, as
-// far as this node knows.
+// isSetAside reports whether a member's replica of a shard has diverged, as far as this node knows.
 func (c *Cluster) isSetAside(r *running, member string, shard uint32) bool {
 	if member == c.self.Member {
 		return r.driver.Comparison(shard).SetAside
@@ -134,13 +135,45 @@ func (c *Cluster) isSetAside(r *running, member string, shard uint32) bool {
 	return s.shard(shard).SetAside
 }
 
-// allSetAside reports whether every voter of a shard is set aside as diverged, so that no voter may lead.
-func (c *Cluster) allSetAside(r *running, shard uint32) bool {
-	voters := r.log.Voters(shard)
-	return len(voters) > 0 && !slices.ContainsFunc(voters, func(m string) bool { return !c.isSetAside(r, m, shard) })
+// isBarred is driver.Driver.IsBarred for any member, as far as this node knows.
+func (c *Cluster) isBarred(r *running, member string, shard uint32) bool {
+	return c.isSetAside(r, member, shard) || c.isSetAside(r, member, 0)
 }
 
-const allSetAsideText = "every replica of shard %d has diverged, so none may lead"
+// allBarred reports whether no voter of a shard may lead it.
+func (c *Cluster) allBarred(r *running, shard uint32) bool {
+	voters := r.log.Voters(shard)
+	return len(voters) > 0 && !slices.ContainsFunc(voters, func(m string) bool { return !c.isBarred(r, m, shard) })
+}
+
+const allBarredText = "every voter of shard %d has diverged in that shard or in the service registry, so none may lead"
+
+// replayedWithoutVerdict reports whether all replicas on this node have replayed their logs, and match the hashes there.
+func (c *Cluster) replayedWithoutVerdict(r *running) bool {
+	for i := range r.driver.Shards() {
+		if !c.hasReplayed(r, i) {
+			return false
+		}
+		if comparison := r.driver.Comparison(i); comparison.SetAside || comparison.Owed {
+			return false
+		}
+	}
+	return true
+}
+
+// hasReplayed reports whether the local replica of a shard has applied the entries that it had stored before this start.
+// Some of them may never be applied: a leader may have discarded them, or removed the replica. The leader's status
+// decides in those cases.
+func (c *Cluster) hasReplayed(r *running, shard uint32) bool {
+	stats := r.log.Group(shard).Stats()
+	if stats.AppliedIndex >= stats.ReplayIndex || r.driver.Shard(shard).Leading {
+		return true
+	}
+	s, _ := c.statusOf(c.reportedLeader(shard))
+	leader := s.shard(shard)
+	isMember := slices.ContainsFunc(leader.Members, func(m replog.Replica) bool { return m.Member == c.self.Member })
+	return leader.Leading && (!isMember || stats.AppliedIndex >= leader.Applied)
+}
 
 // StateObjection returns a reason why a rolling upgrade should not proceed past this node, or "" if there is none. The
 // reason is that a local replica has diverged, or has yet to compare its state with the hash in the log. Pending
@@ -150,7 +183,7 @@ func (c *Cluster) StateObjection() (objection string) {
 	for i := range c.Shards() {
 		switch r := c.running.Load(); {
 		case r.driver.Comparison(i).SetAside:
-			return "a replica on this node has diverged, and is set aside"
+			return "a replica on this node has diverged, and is set aside: replace the node, and do not roll it back to an older version"
 		case r.driver.Comparison(i).Owed && !r.wasCompared.Load():
 			objection = "a replica on this node is still comparing its state with the logged hash"
 		}

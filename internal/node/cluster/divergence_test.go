@@ -6,18 +6,20 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"strings"
 	"testing"
 
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/node/cluster"
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 // comparingWorld has three nodes that compare their states all the time.
-func comparingWorld(t *testing.T) (w *world, leader, follower, third *machine) {
-	w = newWorld(t, 1)
+func comparingWorld(t *testing.T, shards uint32) (w *world, leader, follower, third *machine) {
+	w = newWorld(t, shards)
 	for _, name := range []string{"n1", "n2", "n3"} {
 		m := w.add(name)
 		m.election = 1500
@@ -54,13 +56,13 @@ func (w *world) diverge(leader, follower *machine) {
 }
 
 func TestReplicaThatIsSetAsideVotesButNeverLeads(t *testing.T) {
-	w, at, faulty, third := comparingWorld(t)
+	w, at, faulty, third := comparingWorld(t, 1)
 	w.diverge(at, faulty)
 	w.await("its peers report the divergence", func() bool { return at.gauge("assent_member_diverged") == 1 })
 
 	// After the restart, the replica replays the whole log and has the correct state. Only the marker file keeps the
 	// replica set aside.
-	if w.restart(faulty); !faulty.Driver.Comparison(0).SetAside || faulty.StateObjection() == "" {
+	if w.restart(faulty); !faulty.Driver.Comparison(0).SetAside || !strings.Contains(faulty.StateObjection(), "replace the node") {
 		t.Fatal("the replica is trusted again after a restart")
 	}
 	if _, err := faulty.Driver.BackupOfReplica(t.Context(), 0); code(err) != reason.NotLeader {
@@ -92,8 +94,39 @@ func TestReplicaThatIsSetAsideVotesButNeverLeads(t *testing.T) {
 	w.await("the removal clears the gauge", func() bool { return at.gauge("assent_member_diverged") == 0 })
 }
 
+func TestNodeWithADivergedRegistryLeadsNoShard(t *testing.T) {
+	w, at, faulty, third := comparingWorld(t, 2)
+	faulty.stop()
+	if err := cluster.RecordSetAside(faulty.dir, 0); err != nil {
+		t.Fatal(err)
+	}
+	w.restart(faulty)
+	w.await("its peers report the divergence", func() bool {
+		return at.gauge("assent_member_diverged") == 1 && third.gauge("assent_member_diverged") == 1
+	})
+	if _, err := at.TransferShard(t.Context(), 1, faulty.name); err == nil {
+		t.Error("a transfer of shard 1 to the node was accepted")
+	}
+
+	// Afterwards only the faulty node has the latest entries of shard 1, so only the faulty node can win the election.
+	third.stop()
+	w.submit(faulty, transfer(driver.NewID().At(1, 2).String(), 1, 2, 1))
+	at.stop()
+	w.restart(third)
+	w.await("the leadership is handed over", func() bool {
+		if faulty.leads(1) {
+			t.Fatal("the node leads shard 1")
+		}
+		return third.leads(0) && third.leads(1)
+	})
+	w.submit(faulty, transfer(driver.NewID().At(1, 2).String(), 1, 2, 1))
+	if marked, err := cluster.SetAsideShards(faulty.dir); err != nil || len(marked) != 1 {
+		t.Errorf("the shards %v are set aside: %v", marked, err)
+	}
+}
+
 func TestDisagreementWithoutAMajorityStopsNothing(t *testing.T) {
-	w, at, faulty, third := comparingWorld(t)
+	w, at, faulty, third := comparingWorld(t, 1)
 	third.stop()
 	w.diverge(at, faulty)
 	disputed := func() bool { return at.gauge("assent_shards_disputed")+faulty.gauge("assent_shards_disputed") > 0 }
@@ -112,7 +145,7 @@ func TestDisagreementWithoutAMajorityStopsNothing(t *testing.T) {
 // A diverged replica's replacement must start from a new snapshot. If replacements replayed the old entries, each could
 // diverge in the same way.
 func TestReplacementCannotReplayADivergence(t *testing.T) {
-	w, at, faulty, _ := comparingWorld(t)
+	w, at, faulty, _ := comparingWorld(t, 1)
 	before := at.Log.Group(0).Stats().LastIndex
 	w.diverge(at, faulty)
 	w.await("the leader has a later snapshot, and lacks the start of the log", func() bool {

@@ -39,6 +39,7 @@ type system struct {
 	log    *replog.Log
 	tune   func(*shard.Config)
 	shards uint32
+	peers  driver.Peers // nil for a standalone node
 
 	keepsHistory, refills bool
 
@@ -61,6 +62,17 @@ func startShards(t *testing.T, shards uint32, tune func(*shard.Config)) *system 
 
 func (s *system) open() {
 	s.t.Helper()
+	s.launch()
+	ctx, cancel := context.WithTimeout(s.t.Context(), 20*time.Second)
+	defer cancel()
+	if err := s.driver.WaitReady(ctx); err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+// launch is open without the wait for leaders.
+func (s *system) launch() {
+	s.t.Helper()
 	cfg := shard.DefaultConfig()
 	cfg.FinishBackoffUs, cfg.MaxFinishBackoffUs = 5_000, 100_000
 	if s.tune != nil {
@@ -71,7 +83,7 @@ func (s *system) open() {
 		archive = history.New(history.Config{Data: s.dir, Shards: s.shards, MaxAge: time.Hour, MaxWait: time.Hour, Refills: s.refills})
 	}
 	s.driver = driver.New(driver.Config{
-		Name: "n1", Shards: s.shards, Shard: cfg, Logger: s.logger, History: archive,
+		Name: "n1", Shards: s.shards, Shard: cfg, Logger: s.logger, History: archive, Peers: s.peers,
 		DefaultPrepareTimeout: time.Minute, DefaultFinishTimeout: time.Minute, // avoid retries caused by slow calls
 	}, queue.New(queue.Config{}, rmhttp.New(rmhttp.Config{})), s.metrics)
 	var machines []replog.Machine
@@ -90,11 +102,6 @@ func (s *system) open() {
 		archive.Start(log.ClusterID(), log.Incarnation())
 	}
 	if err := s.driver.Start(log); err != nil {
-		s.t.Fatal(err)
-	}
-	ctx, cancel := context.WithTimeout(s.t.Context(), 20*time.Second)
-	defer cancel()
-	if err := s.driver.WaitReady(ctx); err != nil {
 		s.t.Fatal(err)
 	}
 }

@@ -59,3 +59,9 @@ func (d *Driver) DescribeHome(ctx context.Context, id string) (text string) {
 	_ = d.home(parsed).run(ctx, func(sh *shard.Shard) { text = sh.String() })
 	return text
 }
+
+// LevelOf returns the level of a shard's log.
+func (d *Driver) LevelOf(at uint32) (level uint32) {
+	_ = d.runners[at].runAlways(context.Background(), func(sh *shard.Shard) { level = sh.State().Level() })
+	return level
+}

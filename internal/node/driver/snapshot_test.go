@@ -30,6 +30,7 @@ func followerWith(t *testing.T, transactions uint64) (*Driver, []byte) {
 	if err := d.Machine(0).Apply([]replog.Entry{{Index: 1, Term: 1, Data: entry}}); err != nil {
 		t.Fatal(err)
 	}
+	d.runners[0].replaying.Store(false) // this driver has no log to replay
 	return d, persisted(t, d)
 }
 

@@ -373,6 +373,11 @@ var cases = []struct {
 		w.vitals[1].Diverged, w.vitals[1].Shards = true, []wire.ReplicaVitals{{SetAside: true}}
 		w.cluster.Replicas, w.cluster.Shards[0].Leader, w.cluster.Shards[0].Voters = 1, "", []string{w.vitals[1].Member}
 	}},
+	{"the only voter has a diverged registry", "critical node_diverged n2", "No replica may lead shard 1", func(w *world) {
+		w.vitals[1].Diverged, w.vitals[1].Shards = true, []wire.ReplicaVitals{{SetAside: true}, {Shard: 1}}
+		w.cluster.Replicas = 1
+		w.cluster.Shards = append(w.cluster.Shards[:1], wire.ShardReplicas{Shard: 1, Voters: []string{w.vitals[1].Member}})
+	}},
 	{"no majority", "critical replicas_disagree n1", "the voter that leads the fewest", func(w *world) {
 		w.vitals[0].Shards = []wire.ReplicaVitals{{Leading: true, Disputed: true}}
 	}},

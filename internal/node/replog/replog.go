@@ -45,7 +45,7 @@ type Machine interface {
 	// broken invariant. An error ends the process.
 	Apply(entries []Entry) error
 	// Snapshot captures the state after the entries applied so far, and must return quickly. Persist writes the
-	// captured state later, concurrently with further Apply calls.
+	// captured state later, concurrently with further Apply calls. Snapshot may return ErrKeepSnapshot.
 	Snapshot() (Snapshot, error)
 	// Restore replaces the machine's state with a snapshot's state. Restore may discard the old state before it reads
 	// the snapshot, because neither Apply nor Snapshot is called after Restore has failed.
@@ -133,4 +133,7 @@ type Stats struct {
 	StartIndex    uint64 // LastIndex when the log was opened
 	AppliedIndex  uint64
 	SnapshotIndex uint64
+	// ReplayIndex is the last entry that the Machine had yet to apply when the log was opened, or 0 if there was none.
+	// Unlike StartIndex, it leaves out Raft's own entries, which the Machine never sees.
+	ReplayIndex uint64
 }

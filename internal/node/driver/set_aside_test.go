@@ -1,0 +1,91 @@
+package driver_test
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/node/driver"
+)
+
+const oldLevel = txn.Level - 1
+
+// silentPeers makes a node leave the choice of its level and of the logged hashes to the test.
+type silentPeers struct{ driver.Peers }
+
+func (silentPeers) Send(*shard.Message) {}
+
+// startAtOldLevel starts a node that leads two shards, and has hashed the state of each.
+func startAtOldLevel(t *testing.T) *system {
+	s := &system{t: t, dir: t.TempDir(), shards: 2, peers: silentPeers{}}
+	s.tune = func(c *shard.Config) { c.HashCheckIntervalUs, c.HashCheckEntries = 1_000, 1 }
+	s.open()
+	t.Cleanup(s.close)
+	s.driver.AllKnow(oldLevel)
+	for at := range s.shards {
+		s.eventually("the state is hashed", func() bool { return len(s.driver.Comparison(at).Hashes) > 0 })
+	}
+	return s
+}
+
+// outvote logs a hash that contradicts the state of a shard.
+func (s *system) outvote(at uint32) {
+	s.eventually("the verdict", func() bool {
+		c := s.driver.Comparison(at)
+		if len(c.Hashes) > 0 {
+			s.driver.LogHash(at, txn.PointHash{Index: c.Hashes[0].Index})
+		}
+		return c.SetAside
+	})
+}
+
+func TestVerdictInShardZeroEndsEveryLeadership(t *testing.T) {
+	s := startAtOldLevel(t)
+	s.outvote(0)
+	s.eventually("shard 1 steps down", func() bool { return !s.driver.Shard(1).Leading })
+	if s.driver.Comparison(1).SetAside {
+		t.Error("shard 1 is set aside too")
+	}
+}
+
+func TestHealthyStandaloneNodeRaisesTheLevelBeforeItIsReady(t *testing.T) {
+	s := startAtOldLevel(t)
+	s.peers = nil
+	s.restart()
+	for at := range s.shards {
+		if level := s.driver.LevelOf(at); level != txn.Level {
+			t.Errorf("shard %d has level %d", at, level)
+		}
+	}
+}
+
+func TestVerdictDuringTheReplayKeepsLevelsAndSnapshot(t *testing.T) {
+	for faulty := range uint32(2) {
+		t.Run(fmt.Sprint("shard ", faulty), func(t *testing.T) {
+			s := startAtOldLevel(t)
+			s.outvote(faulty)
+			s.peers = nil
+			for range 2 { // at the second start, the faulty shard's log ends with an entry of Raft's own
+				s.close()
+				s.launch()
+				s.eventually("the replay repeats the verdict", func() bool { return s.driver.Comparison(faulty).SetAside })
+				s.eventually("shard 1 replays its log", func() bool { return s.driver.LevelOf(1) >= oldLevel })
+				if faulty != 0 {
+					s.eventually("the healthy shard leads", func() bool { return s.driver.Shard(0).Leading })
+				}
+				for at := range s.shards {
+					if level := s.driver.LevelOf(at); level != oldLevel {
+						t.Errorf("shard %d has level %d", at, level)
+					}
+				}
+				if n := s.log.Group(1).Stats().Appends; n > 0 {
+					t.Errorf("shard 1 has proposed %d entries", n)
+				}
+				if err := s.log.Snapshot(faulty); err != nil || s.log.Group(faulty).Stats().SnapshotIndex > 0 {
+					t.Fatalf("the diverged state is in a snapshot, or the attempt has failed: %v", err)
+				}
+			}
+		})
+	}
+}
