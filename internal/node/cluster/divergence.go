@@ -142,8 +142,9 @@ func (c *Cluster) isBarred(r *running, member string, shard uint32) bool {
 
 // allBarred reports whether no voter of a shard may lead it.
 func (c *Cluster) allBarred(r *running, shard uint32) bool {
-	voters := r.log.Voters(shard)
-	return len(voters) > 0 && !slices.ContainsFunc(voters, func(m string) bool { return !c.isBarred(r, m, shard) })
+	replicas := c.knownReplicas(r, shard)
+	mayLead := func(m replog.Replica) bool { return m.Voter && !c.isBarred(r, m.Member, shard) }
+	return len(replicas) > 0 && !slices.ContainsFunc(replicas, mayLead)
 }
 
 const allBarredText = "every voter of shard %d has diverged in that shard or in the service registry, so none may lead"

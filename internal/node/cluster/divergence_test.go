@@ -125,6 +125,27 @@ func TestNodeWithADivergedRegistryLeadsNoShard(t *testing.T) {
 	}
 }
 
+func TestNodeWithoutAReplicaKnowsWhyAShardHasNoLeader(t *testing.T) {
+	w := newWorld(t, 2)
+	w.add("n1").told = 1
+	w.add("n2").told = 1
+	w.startAll()
+	at, faulty := w.leader(0), w.leader(1)
+	if at == faulty {
+		t.Fatal("one node has both shards")
+	}
+	faulty.stop()
+	if err := cluster.RecordSetAside(faulty.dir, 0); err != nil {
+		t.Fatal(err)
+	}
+	w.restart(faulty)
+	w.await("the other node names the cause and the voter", func() bool {
+		v, err := at.Cluster(t.Context())
+		return err == nil && v.Shards[1].Leader == "" && len(v.Shards[1].Voters) == 1 &&
+			strings.Contains(at.Health().Message, "every voter of shard 1 has diverged")
+	})
+}
+
 func TestDisagreementWithoutAMajorityStopsNothing(t *testing.T) {
 	w, at, faulty, third := comparingWorld(t, 1)
 	third.stop()
