@@ -335,7 +335,7 @@ func healthText(s *rest.Service) string {
 			since)
 	case h.Failures > 0 && h.Cause == rm.ErrorInBody:
 		return fmt.Sprintf("reports errors with a successful status since %s, last error: %s; "+
-			"if they mean success: assent service put with --any-body ACTION", since, quoteIfNeeded(h.LastError))
+			"if they mean success: assent service put with --done-body, --undone-body or --any-body ACTION", since, quoteIfNeeded(h.LastError))
 	case h.Failures > 0 && h.Cause == rm.Unavailable:
 		return fmt.Sprintf("unavailable since %s, last error: %s; once it is fixed: assent service wake %s",
 			since, quoteIfNeeded(h.LastError), s.Name)

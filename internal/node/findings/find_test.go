@@ -191,7 +191,7 @@ var cases = []struct {
 		w.fails(time.Hour, timedOut)
 		w.a.Health.InDoubt, w.a.OpenTransactions = 0, 0
 	}},
-	{"errors with 200", "critical service_silent a", "any_body", func(w *world) { w.fails(time.Hour, rm.FailedInBody("status 200", "a page", "").Reason) }},
+	{"errors with 200", "critical service_silent a", "any_body", func(w *world) { w.fails(time.Hour, rm.FailedInBody("status 200", "a page", "any_body", "").Reason) }},
 	{"a new address keeps require_outcome", "critical service_silent a", "--base URL --require-outcome", func(w *world) {
 		w.silent(time.Hour)
 		w.a.Identity, w.a.RequireOutcome = "", true

@@ -3,16 +3,25 @@ package findings
 import (
 	"strings"
 
+	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 // grpcRemedies returns the remedies for the errors that only the calls of gRPC actions have.
 func grpcRemedies(service, lastError string) []Way {
 	switch {
+	case strings.Contains(lastError, wire.CodeUnlisted):
+		return []Way{
+			{Case: "That code means that nothing was done", Advice: "Add the code to the action's --refused. A message cannot refuse."},
+			{Case: "That code means that an earlier attempt succeeded", Advice: "Add the code to the action's --done."},
+		}
+	case rm.Cause(lastError) == rm.ErrorInBody && strings.Contains(lastError, "gRPC status 0"):
+		return []Way{{Case: "That response means success", Advice: "Describe a success with --done-body or --undone-body."}}
 	case strings.HasPrefix(lastError, "not sent") && strings.Contains(lastError, wire.Unencodable):
 		return []Way{{
-			Case:   "The registration does not fit the stored payload or result",
-			Advice: "Register the action as it was when the transaction began, or with an undo_request that needs only what is stored.",
+			Case: "The registration does not fit the stored payload or result",
+			Advice: "Keep the descriptors, and register an undo_request that needs only what is stored. " +
+				"If the action used HTTP when the transaction began, register those URLs again until it has ended.",
 		}}
 	case strings.HasPrefix(lastError, wire.NotGRPC):
 		return []Way{{

@@ -11,6 +11,9 @@ import (
 // remedies returns the remedies that are known for the error of a call to a service, if any. They come first in a
 // finding. A text only selects advice here: it never decides whether the service is running.
 func remedies(v *wire.Service, lastError string) []Way {
+	if ways := grpcRemedies(v.Name, lastError); ways != nil {
+		return ways
+	}
 	switch rm.Cause(lastError) {
 	case rm.Slow:
 		return []Way{{
@@ -56,7 +59,7 @@ func remedies(v *wire.Service, lastError string) []Way {
 	if t := troubleOf(lastError); t != nil {
 		return []Way{wakeRemedy(v.Name, t.when, t.advice)}
 	}
-	return grpcRemedies(v.Name, lastError)
+	return nil
 }
 
 // rateRemedy is for a service that responds with 429.

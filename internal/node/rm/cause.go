@@ -87,11 +87,11 @@ func Accepted(excerpt string) Result {
 }
 
 // FailedInBody returns the result of an action whose body contradicts its successful status. status is a text such as
-// "status 200", what describes the body, and excerpt quotes it.
-func FailedInBody(status, what, excerpt string) Result {
+// "status 200", what describes the body, and excerpt quotes it. setting is the field with which the body would count.
+func FailedInBody(status, what, setting, excerpt string) Result {
 	return Result{
-		Reason: Printable(fmt.Sprintf("%s%s: %s (if this is a success, set the action's any_body)%s",
-			errorInBody, status, what, excerpt), MaxReasonBytes),
+		Reason: Printable(fmt.Sprintf("%s%s: %s (if this is a success, set the action's %s)%s",
+			errorInBody, status, what, setting, excerpt), MaxReasonBytes),
 	}
 }
 

@@ -13,10 +13,11 @@ const (
 	BodyUndescribed = "the body matches nothing in the action's"
 )
 
-// Phrases of the coordinator that say why the call of a gRPC action was not sent.
+// Phrases of the coordinator that say why the call of a gRPC action has failed.
 const (
-	Unencodable = "the request cannot be built with the registered types"
-	NotGRPC     = "the connection ended before the server spoke gRPC"
+	CodeUnlisted = `which the action lists in neither "refused" nor "done"`
+	Unencodable  = "the request cannot be built with the registered types"
+	NotGRPC      = "the connection ended before the server spoke gRPC"
 )
 
 // causes matches only fixed phrases, which cannot be user data.
@@ -27,7 +28,7 @@ var causes = regexp.MustCompile(`^status \d{3}\b|^not sent|^answer to (prepare|e
 	`the service is unavailable|may be from another program|still prepared|over the limit|has no credential|its id is below forgotten_below|` +
 	`instances use different database servers|server changed during the comparison|history has a gap|` + LocalStillOpen + `|` +
 	`^` + StatusNotFound + `|a lock conflict|redirects are not followed|` + unacceptedSuccesses + `|` +
-	`^gRPC status \d+( \([A-Z_]+\))?|` + Unencodable + `|` + NotGRPC)
+	`^gRPC status \d+( \([A-Z_]+\))?|` + CodeUnlisted + `|` + Unencodable + `|` + NotGRPC)
 
 // unacceptedSuccesses matches the reasons why a response with a successful status did not count. The service's own log
 // shows such a call as a success, so nothing else tells an operator what is wrong.

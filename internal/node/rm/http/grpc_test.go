@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -118,6 +119,9 @@ func TestGRPCStatusCodes(t *testing.T) {
 				t.Errorf("code %d: %+v", code, r)
 			}
 		}
+		if strings.Contains(do.Reason, wire.CodeUnlisted) != slices.Contains([]codes.Code{5, 10, 11, 200, 422}, code) {
+			t.Errorf("code %d: the reason is %q", code, do.Reason)
+		}
 		if code == 12 && (!strings.Contains(do.Reason, p.DoURL) || wire.Cause(do.Reason) != "gRPC status 12 (UNIMPLEMENTED) (details withheld)") {
 			t.Errorf("the reason is %q, and %q without data", do.Reason, wire.Cause(do.Reason))
 		}
@@ -160,11 +164,36 @@ func TestGRPCResponsesFollowTheRulesForBodies(t *testing.T) {
 	}
 }
 
+func TestGRPCErrorFieldWithItsZeroValueIsNoError(t *testing.T) {
+	const success = "\x10\x01"
+	for _, c := range []struct{ field, zero, other, stored string }{
+		{`type_name: "State" }`, "", "\x18\x01", `"error":"PAID"`},
+		{`type: TYPE_INT64 }`, "", "\x18\x01", `"error":"0"`},
+		{`type: TYPE_INT64 oneof_index: 0 proto3_optional: true } oneof_decl { name: "_error" }`, "", "\x18\x01", `"error":null`},
+		{`type_name: "Order" }`, "\x1a\x00", "\x1a\x02\x10\x01", `"error":{`},
+	} {
+		a := grpctest.Charge("grpc://payment.invalid")
+		a.Descriptors = grpctest.Descriptors(`"state" number: 3 type_name: "State" }`, `"error" number: 3 `+c.field)
+		schema, err := protoschema.Accept(&a)
+		if err != nil {
+			t.Fatal(err)
+		}
+		action := &rm.Action{Schema: func() (*protoschema.Schema, error) { return schema, nil }}
+		if r := readMessage([]byte(success+c.zero), rm.Do, action, schema, nil); r.Kind != rm.Executed || !strings.Contains(string(r.Results[0]), c.stored) {
+			t.Errorf("%s at zero: %s", c.field, told(r))
+		}
+		if r := readMessage([]byte(success+c.other), rm.Do, action, schema, nil); r.Kind != rm.Indefinite || !strings.Contains(r.Reason, "done_bodies") {
+			t.Errorf("%s with a value: %s", c.field, told(r))
+		}
+	}
+}
+
 func TestGRPCProxyErrorsAreUnknownOutcomes(t *testing.T) {
 	for _, httpStatus := range []int{200, 400, 403, 404, 422, 429, 502, 504} {
 		p := newPayer(t, Config{}, "grpc://"+serveHTTP2(t, func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "no", httpStatus) }))
 		p.Refused = []int{3, 5, 6, 9, 10, 11, httpStatus}
-		if r := p.send(payment(rm.Do)); r.Kind != rm.Indefinite || r.Undelivered || !r.Responded || !strings.Contains(r.Reason, fmt.Sprint(httpStatus)) {
+		if r := p.send(payment(rm.Do)); r.Kind != rm.Indefinite || r.Undelivered || !r.Responded || r.Throttled != (httpStatus == 429) ||
+			!strings.Contains(r.Reason, fmt.Sprint(httpStatus)) {
 			t.Errorf("status %d: %+v", httpStatus, r)
 		}
 	}

@@ -82,11 +82,13 @@ type pruner struct {
 	kept    map[protoreflect.FullName]bool         // top-level messages, enums and services, and methods
 	files   map[string]protoreflect.FileDescriptor // those with a kept declaration, by path
 	imports map[string][]string                    // for each such file, the paths of the files that it still needs
+
+	anyUser protoreflect.Descriptor // a field or method with the type Any, or nil
 }
 
 // prune returns a descriptor set with only what the action's methods need. Pruning that set again changes nothing.
 func (s *Schema) prune() ([]byte, error) {
-	p := pruner{map[protoreflect.FullName]bool{}, map[string]protoreflect.FileDescriptor{}, map[string][]string{}}
+	p := pruner{kept: map[protoreflect.FullName]bool{}, files: map[string]protoreflect.FileDescriptor{}, imports: map[string][]string{}}
 	for _, m := range []protoreflect.MethodDescriptor{s.do, s.undo} {
 		if m != nil {
 			p.kept[m.FullName()] = true
@@ -95,8 +97,8 @@ func (s *Schema) prune() ([]byte, error) {
 			p.keep(m, m.Output())
 		}
 	}
-	if p.kept["google.protobuf.Any"] {
-		return nil, errors.New("a message has a google.protobuf.Any, whose type is not known in advance")
+	if p.anyUser != nil {
+		return nil, fmt.Errorf("%s uses google.protobuf.Any, whose type is not known in advance", p.anyUser.FullName())
 	}
 	var set descriptorpb.FileDescriptorSet
 	for _, path := range slices.Sorted(maps.Keys(p.files)) {
@@ -107,6 +109,9 @@ func (s *Schema) prune() ([]byte, error) {
 
 // keep keeps the top-level declaration that contains d, and all that this declaration uses. user refers to d.
 func (p *pruner) keep(user, d protoreflect.Descriptor) {
+	if d.FullName() == "google.protobuf.Any" {
+		p.anyUser = user
+	}
 	file := d.ParentFile()
 	if from := user.ParentFile().Path(); from != file.Path() {
 		p.imports[from] = append(p.imports[from], file.Path())
@@ -127,9 +132,9 @@ func (p *pruner) keep(user, d protoreflect.Descriptor) {
 func (p *pruner) keepFieldTypes(m protoreflect.MessageDescriptor) {
 	for i := range m.Fields().Len() {
 		if f := m.Fields().Get(i); f.Message() != nil {
-			p.keep(m, f.Message())
+			p.keep(f, f.Message())
 		} else if f.Enum() != nil {
-			p.keep(m, f.Enum())
+			p.keep(f, f.Enum())
 		}
 	}
 	for i := range m.Messages().Len() {

@@ -52,6 +52,8 @@ func (c comparison) fields(old, now protoreflect.FieldDescriptor) error {
 		return fmt.Errorf("the field %s has changed from %s to %s", old.FullName(), typeOf(old), typeOf(now))
 	case now.HasPresence() != old.HasPresence() || oneofName(now) != oneofName(old):
 		return fmt.Errorf(`the field %s has gained or lost "optional", or has another oneof`, old.FullName())
+	case !now.Default().Equal(old.Default()):
+		return fmt.Errorf("the field %s has another default", old.FullName())
 	case old.Message() != nil:
 		return c.messages(old.Message(), now.Message())
 	case old.Enum() != nil:

@@ -64,9 +64,9 @@ func checkDescription(description string, response protoreflect.MessageDescripto
 	if err != nil {
 		return err
 	}
-	spelled, err := toJSON.Marshal(m)
-	if err == nil && !wire.BodyMatches(spelled, []string{description}) {
-		return fmt.Errorf("it would never match, because such a response is spelled %s", spelled)
+	spelled, err := spell(m)
+	if err == nil && !wire.BodyMatches(spelled.Body, []string{description}) {
+		return fmt.Errorf("it would never match, because such a response is spelled %s", spelled.Body)
 	}
 	return err
 }

@@ -33,7 +33,7 @@ var (
 	validReference = regexp.MustCompile(`^"\{((?:payload|result)(?:\.\w+)*)\}"$`)
 	// mistypedReference matches JSON that was probably meant as a reference, such as "{response.id}" or "result.id". If
 	// that were sent as a constant, the undo would look for the wrong charge.
-	mistypedReference = regexp.MustCompile(`\{ *[\w$.]|"[$.<(]*(payload|result)\.\w`)
+	mistypedReference = regexp.MustCompile(`\{ *[\w$.]|"[$.<(]*(payload|result|request|response)\.\w`)
 )
 
 // compileTemplate returns nil if the undo can take the payload as it is.
@@ -63,7 +63,7 @@ func compileTemplate(text string, do protoreflect.MethodDescriptor, request prot
 			t.references = append(t.references, r)
 			delete(members, name)
 		} else if mistypedReference.Match(members[name]) {
-			return nil, fmt.Errorf(`%s: a reference is "{payload.FIELD}" or "{result.FIELD}", and must be the field's whole value`, name)
+			return nil, fmt.Errorf(`%s: a reference is "{payload.FIELD}" or "{result.FIELD}", as the whole value of a top-level field`, name)
 		}
 		if i := slices.IndexFunc(filled, r.overwrites); i >= 0 {
 			return nil, fmt.Errorf("%s would overwrite %s", name, filled[i].to.Name())
@@ -195,25 +195,26 @@ func (s *Schema) UndoRequest(payload, result []byte) ([]byte, error) {
 }
 
 // unstoredField returns the field on the reference's path that was not yet registered when a result was stored, or nil.
-// A result spells out every field that cannot be unset, so such a field is missing for no other reason.
+// See Response.Result.
 func (r reference) unstoredField(result []byte) protoreflect.FieldDescriptor {
 	for _, f := range r.path {
 		var members map[string]json.RawMessage
-		if isWellKnown(f.ContainingMessage()) || json.Unmarshal(result, &members) != nil {
+		if isWellKnown(f.ContainingMessage()) || json.Unmarshal(result, &members) != nil || members == nil {
 			break
 		}
-		if result = members[f.TextName()]; result == nil && !f.HasPresence() {
+		if result = members[f.TextName()]; result == nil && !nullIsAValue(f) {
 			return f
 		}
 	}
 	return nil
 }
 
-// copy leaves the target unset if the source is unset. A zero is copied, since an unset amount may mean "everything".
+// copy leaves the target unset if the source is unset and declares no default. A zero is copied, since
+// an unset amount may mean "everything".
 func (r reference) copy(to, from protoreflect.Message) {
 	v := protoreflect.ValueOfMessage(from)
 	for _, f := range r.path {
-		if f.HasPresence() && !v.Message().Has(f) {
+		if f.HasPresence() && !f.HasDefault() && !v.Message().Has(f) {
 			return
 		}
 		v = v.Message().Get(f)

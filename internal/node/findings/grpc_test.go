@@ -1,0 +1,32 @@
+package findings
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+func TestGRPCErrorsHaveTheirOwnRemedies(t *testing.T) {
+	for want, lastError := range map[string]string{
+		"--refused":          "gRPC status 5 (NOT_FOUND), " + wire.CodeUnlisted + ": no such card",
+		"--done-body":        rm.FailedInBody("gRPC status 0 (OK)", "an error", "done_bodies", "").Reason,
+		"undo_request":       "not sent: " + wire.Unencodable,
+		"grpcs://":           wire.NotGRPC,
+		"behind the proxy":   "gRPC status 14 (UNAVAILABLE): 502",
+		"--calls-per-second": "gRPC status 8 (RESOURCE_EXHAUSTED)",
+	} {
+		if ways := remedies(&wire.Service{}, lastError); len(ways) == 0 || !strings.Contains(ways[0].Advice+ways[0].Command, want) {
+			t.Errorf("%s: got %+v, want %q", lastError, ways, want)
+		}
+	}
+}
+
+func TestCommandForAMovedServiceKeepsItsUndo(t *testing.T) {
+	v := &wire.Service{}
+	v.Actions = []wire.Action{{DoURL: "grpc://stock/s.S/Reserve", UndoURL: "grpc://stock/s.S/Cancel", Refused: []uint32{9}}}
+	if got := movedRemedy(v).Command; !strings.HasSuffix(got, "--descriptors FILE --undo ACTION=URL --refused ACTION=STATUS") {
+		t.Error(got)
+	}
+}
