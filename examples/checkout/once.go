@@ -19,7 +19,7 @@ type effect func(tx *sql.Tx) (refusal string, err error)
 func once(ctx context.Context, db *sql.DB, response proto.Message, apply effect) error {
 	keys := metadata.ValueFromIncomingContext(ctx, "idempotency-key")
 	if len(keys) != 1 {
-		return status.Error(codes.InvalidArgument, "the call needs one idempotency-key")
+		return status.Error(codes.Internal, "the call needs one idempotency-key") // INVALID_ARGUMENT would count as a refusal
 	}
 	tx, err := db.BeginTx(ctx, nil)
 	if err != nil {

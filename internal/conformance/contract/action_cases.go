@@ -49,8 +49,15 @@ var actionCases = []actionCase{
 	{name: "a refused do has no effect", doc: actionDoc, needs: []feature{actionRefuses}, run: func(e *actionEnv) {
 		in := e.invocation(e.target.Refuse)
 		in.must("do", rm.Refused)
-		in.must("do", rm.Refused)
+		r := in.must("do", rm.Refused)
 		in.effects(0)
+		if e.target.GRPC != nil && r.Definite && !in.afterCommit {
+			e.Logf("the refusal has assent-refused, so it must be stored under the key, and stand after its cause is gone")
+			late := in
+			late.branch = in.with(func(b *branch) { b.payloads = []json.RawMessage{e.target.Succeed(in.marker)} })
+			e.check(late.try("do"), "a do after a definite refusal", "refused", "indefinite")
+			in.effects(0)
+		}
 		if e.target.Undo {
 			in.must("undo", rm.Done)
 			in.effects(0)
@@ -233,7 +240,7 @@ var actionCases = []actionCase{
 			in.effects(0)
 		},
 	},
-	{name: "a refusal after the commit is not stored", doc: actionDoc, needs: []feature{actionRefuses, identifies}, run: func(e *actionEnv) {
+	{name: "a refusal after the commit is not stored", doc: actionDoc, needs: []feature{actionRefuses, messages}, run: func(e *actionEnv) {
 		in := e.invocation(e.target.Refuse)
 		in.afterCommit = true
 		e.check(in.try("do"), "do", "refused", "indefinite")

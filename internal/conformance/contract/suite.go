@@ -229,7 +229,10 @@ var (
 	echoes       = feature{"an operation that returns its payload", func(t *Target) bool { return t.Echo != nil }}
 	hasInvalid   = feature{"invalid payloads", func(t *Target) bool { return len(t.Invalid) > 0 }}
 
-	acts           = feature{"an action", func(t *Target) bool { return t.Action.Succeed != nil }}
+	acts     = feature{"an action", func(t *Target) bool { return t.Action.Succeed != nil }}
+	messages = feature{"an identity, or a gRPC action without an undo", func(t *Target) bool {
+		return t.Identity != "" || t.Action.GRPC != nil && !t.Action.hasUndo()
+	}}
 	overHTTP       = feature{"an HTTP action", func(t *Target) bool { return t.Action.GRPC == nil }}
 	compensates    = feature{"an undo", func(t *Target) bool { return t.Action.hasUndo() }}
 	undoes         = feature{"an undo with a tombstone", func(t *Target) bool { return t.Action.Undo }}

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
@@ -40,7 +41,11 @@ func (c *cashier) handle(ctx context.Context, method, request string) (string, e
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
-	case fields["card"] == "expired", c.done[key] && c.mistake == method+" refuses a repeat":
+	case fields["card"] == "expired", c.done["refused "+key]:
+		c.done["refused "+key] = c.mistake != "Charge forgets a refusal"
+		_ = grpc.SetTrailer(ctx, metadata.Pairs("assent-refused", "True"))
+		return "", status.Error(codes.FailedPrecondition, "declined")
+	case c.done[key] && c.mistake == method+" refuses a repeat":
 		return "", status.Error(codes.FailedPrecondition, "declined")
 	case c.mistake == method+" ignores the key":
 	case c.done[key], c.mistake == method+" does nothing":
@@ -87,13 +92,19 @@ func TestSuiteFindsTheMistakesOfGRPCMethods(t *testing.T) {
 		"Charge ignores the key":     repeated + concurrent + undo,
 		"Charge stores the key last": concurrent,
 		"Charge refuses a repeat":    repeated + concurrent,
+		"Charge forgets a refusal":   "a refused do has no effect;",
+		"a message stores a refusal": "a refusal after the commit is not stored;",
 		"Refund ignores the key":     undo,
 		"Refund stores the key last": undo,
 		"Refund does nothing":        undo,
 	} {
 		t.Run(mistake, func(t *testing.T) {
 			t.Parallel()
-			report, err := runCashier(t, mistake)
+			var oldNew []string
+			if strings.HasPrefix(mistake, "a message") {
+				oldNew = []string{" undo", " # undo"}
+			}
+			report, err := runCashier(t, mistake, oldNew...)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -3,6 +3,7 @@ package participantsuite
 import (
 	"bytes"
 	"context"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -113,7 +114,11 @@ func ping(ctx context.Context, target *contract.Target, timeout time.Duration) e
 	if target.Action.GRPC != nil {
 		transport := rmhttp.New(rmhttp.Config{})
 		defer transport.Close()
-		return transport.Ping(target.BaseURL, timeout)
+		err := transport.Ping(target.BaseURL, timeout)
+		if unknown, ok := errors.AsType[x509.UnknownAuthorityError](err); ok { // the transport's advice names a node's flag
+			return fmt.Errorf("%w: add the CA to the system's, or on Linux name its file in SSL_CERT_FILE", unknown)
+		}
+		return err
 	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodHead, target.BaseURL, http.NoBody)
 	if err != nil {

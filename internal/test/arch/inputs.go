@@ -143,6 +143,7 @@ var RawInputs = map[string]string{
 	"internal/node/cluster": "reads the node's own files in the data directory",
 	"internal/node/replog":  "reads the node's own files in the data directory",
 
+	"examples/checkout":            "uses only what users can import",
 	"examples/patterns":            "uses only what users can import",
 	"examples/shop":                "uses only what users can import",
 	"assenttest":                   "its Recorder reads only what the Go client writes",
