@@ -163,4 +163,8 @@ func upgradeToTheShortPath(t *testing.T, b *bank) {
 	prepare(t, open)
 	wantVote(t, p, ticket, "yes")
 	want(t, p.Handler(), ticket, "commit", 200, "committed")
+
+	// A restore over the existing database replaces enter_own, and leaves enter_own_general behind.
+	b.exec(`CREATE OR REPLACE FUNCTION assent_v1.enter_own(ticket text) RETURNS text LANGUAGE sql AS $$ SELECT 'restored' $$`, sdksql.PostgreSQL)
+	b.wantValue("1", `SELECT count(*) FROM pg_proc WHERE proname = 'enter_own' AND prosrc LIKE '%enter_own_general%'`)
 }

@@ -35,8 +35,12 @@ func schemaIsOptional(t *testing.T, b *fixture) {
 	var log strings.Builder
 	d := &database{db: db, log: slog.New(slog.NewTextHandler(&log, nil))}
 	d.warnOfOutdatedSchema(t.Context())
-	mustExec(t, db, `DROP FUNCTION assent_v1.await_standbys_of`)
 	before := log.String()
+	mustExec(t, db, `DROP FUNCTION assent_v1.enter_own; ALTER FUNCTION assent_v1.enter_own_general RENAME TO enter_own`)
+	if d.warnOfOutdatedSchema(t.Context()); !strings.Contains(log.String(), "own branches faster") {
+		t.Errorf("logged %q for functions without the short path", log.String())
+	}
+	mustExec(t, db, `DROP FUNCTION assent_v1.await_standbys_of`)
 	d.warnOfOutdatedSchema(t.Context())
 	if before != "" || !strings.Contains(log.String(), "outdated") {
 		t.Errorf("logged %q for current functions, and then %q for outdated ones", before, log.String())
