@@ -43,6 +43,8 @@ type system struct {
 
 	keepsHistory, refills bool
 
+	holdRegistry chan struct{} // if not nil, shard 0 applies nothing until it is closed
+
 	logger  *slog.Logger
 	metrics *driver.Metrics
 }
@@ -89,6 +91,9 @@ func (s *system) launch() {
 	var machines []replog.Machine
 	for i := range s.shards {
 		machines = append(machines, s.driver.Machine(i))
+	}
+	if s.holdRegistry != nil {
+		machines[0] = heldMachine{machines[0], s.holdRegistry}
 	}
 	log, err := replog.Open(replog.Config{
 		Dir: s.dir, NodeID: "n1", Machines: machines,

@@ -2,11 +2,13 @@ package driver_test
 
 import (
 	"fmt"
+	"sync"
 	"testing"
 
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/node/replog"
 )
 
 const oldLevel = txn.Level - 1
@@ -88,4 +90,42 @@ func TestVerdictDuringTheReplayKeepsLevelsAndSnapshot(t *testing.T) {
 			}
 		})
 	}
+}
+
+type heldMachine struct {
+	replog.Machine
+	until <-chan struct{}
+}
+
+func (m heldMachine) Apply(entries []replog.Entry) error {
+	<-m.until
+	return m.Machine.Apply(entries)
+}
+
+// restartWithRegistryHeld returns once Raft has elected the node in shard 1, and that shard has replayed its log.
+func (s *system) restartWithRegistryHeld() (release func()) {
+	s.close()
+	s.holdRegistry = make(chan struct{})
+	release = sync.OnceFunc(func() { close(s.holdRegistry) })
+	s.t.Cleanup(release)
+	s.launch()
+	s.eventually("shard 1 replays its log", func() bool { return s.driver.LevelOf(1) >= oldLevel })
+	return release
+}
+
+func TestClusterNodeChecksItsRegistryBeforeItLeads(t *testing.T) {
+	s := startAtOldLevel(t)
+	s.outvote(0)
+	s.restartWithRegistryHeld()()
+	s.eventually("the replay repeats the verdict", func() bool { return s.driver.Comparison(0).SetAside })
+	if n := s.log.Group(1).Stats().Appends; n > 0 {
+		t.Errorf("shard 1 has proposed %d entries before the verdict", n)
+	}
+}
+
+func TestOutageOfShardZeroOnlyDelaysTheOtherShards(t *testing.T) {
+	t.Parallel()
+	s := startAtOldLevel(t)
+	s.restartWithRegistryHeld()
+	s.eventually("shard 1 leads", func() bool { return s.driver.Shard(1).Leading })
 }
