@@ -9,7 +9,8 @@ const Recent = time.Minute
 // AcceptDivergedCommand begins the way back for a shard in which every replica is set aside, and AcceptDivergedHint describes it.
 const (
 	AcceptDivergedCommand = "assent backup --data DIR --accept-diverged --out FILE"
-	AcceptDivergedHint    = "stop all nodes, run '" + AcceptDivergedCommand + "', and restore that file into a new directory"
+	AcceptDivergedHint    = "stop all nodes, run '" + AcceptDivergedCommand + "', and restore that file into a new directory; " +
+		"but if this is a standalone node's first start after an upgrade, first try a rollback (docs/guides/upgrade.md#roll-back)"
 )
 
 // Vitals are the health indicators that only a member itself can report.
