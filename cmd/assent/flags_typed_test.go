@@ -13,7 +13,7 @@ import (
 )
 
 // verbatimFlags take JSON, lock keys, search text, notes and DSNs, in which every character counts.
-var verbatimFlags = []string{"op", "after-commit", "check", "lock", "shared", "update", "key", "idempotency-key", "order", "reason", "note", "tables", "dsn", "by-hand", "outbox", "text", "done-body", "refused-body", "undone-body"}
+var verbatimFlags = []string{"op", "after-commit", "check", "lock", "shared", "update", "key", "idempotency-key", "order", "reason", "note", "tables", "dsn", "by-hand", "outbox", "text", "undo-request", "done-body", "refused-body", "undone-body"}
 
 // spellings returns a value for a flag, and the same value as a person might type it.
 func spellings(v *kong.Value) (plain, asTyped string) {
