@@ -60,6 +60,8 @@ type replica struct {
 	leadership chan replog.Leadership
 }
 
+func (*replica) Stats() replog.Stats { return replog.Stats{} }
+
 func (r *replica) Leadership() <-chan replog.Leadership { return r.leadership }
 func (r *replica) RoundTrip() time.Duration             { return 0 }
 
