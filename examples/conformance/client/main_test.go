@@ -55,6 +55,9 @@ func TestGoClientConformsAndPlantedFaultsFail(t *testing.T) {
 	})
 	var running sync.WaitGroup // unlike t.Parallel, this is not limited by the number of CPUs: the runs mostly wait
 	defer running.Wait()
+	// Each run has its own coordinator. If all ran at once on a busy machine, some transactions would time out before
+	// their fault shows.
+	slots := make(chan struct{}, 8)
 	for _, f := range faults {
 		program := func(ctx context.Context, databaseURL string, stdin io.Reader, stdout, _ io.Writer) error {
 			return serve(ctx, databaseURL, stdin, stdout, f.handle)
@@ -63,7 +66,9 @@ func TestGoClientConformsAndPlantedFaultsFail(t *testing.T) {
 		if strings.Contains(f.fails, "own:") || strings.Contains(f.fails, "join:") {
 			needed = dsn
 		}
+		slots <- struct{}{}
 		running.Go(func() {
+			defer func() { <-slots }()
 			t.Run(f.name, func(t *testing.T) {
 				for _, r := range runSuite(t, program, needed, f.fails) {
 					// Some faults consist of being too early, and a starved process can be late by accident.
