@@ -5,15 +5,15 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/evidence"
+	"github.com/assent-tx/assent/internal/test/bubble"
 	"github.com/assent-tx/assent/participant"
 )
 
 func TestRowsAreDeletedOnlyOnTheVerifiedRun(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		db := openLedger(t, ledgerFile(t))
 		begin := func() (*participant.Participant, string) {
 			p := start(t, db, func(c *participant.Config) { c.Handler = handler{} })

@@ -7,9 +7,9 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"github.com/assent-tx/assent/internal/test/bubble"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -44,7 +44,7 @@ func (s *memoryStore) Forget(_ context.Context, _ participant.Shard, below strin
 }
 
 func TestFenceRejectsStaleCallsAndTracksWatermarks(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const old, watermark = "01a20000-0000-7000-8000-000000000001", "01a30000-0000-7000-8000-000000000000"
 		own, other := strings.Repeat("a", 32), strings.Repeat("b", 32)
 		store := &memoryStore{forgotten: make(chan string, 10), failures: 2}

@@ -5,13 +5,14 @@ import (
 	"errors"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 // The demo is canceled only if it stops making progress.
 func TestDemoIsCanceledOnlyWhenStalled(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var count atomic.Int64
 		ctx, stop := cancelOnStall(t.Context(), demoStallTimeout, count.Load)
 		defer stop()

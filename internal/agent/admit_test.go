@@ -6,10 +6,12 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 func TestOnlyLargeCallsWaitForTheBodyBudget(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		finish := make(chan struct{})
 		h := limitLargeBodies(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 			if r.URL.RawQuery == "slow" {

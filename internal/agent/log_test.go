@@ -4,12 +4,13 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 func TestIdenticalErrorsAreLoggedAFewTimesAMinute(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var out strings.Builder
 		log := slog.New(limitRepeats(slog.NewTextHandler(&out, nil))).With("service", "bank")
 		for n := range 61 {

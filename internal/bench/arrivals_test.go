@@ -8,8 +8,9 @@ import (
 	"net/url"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 func TestRatesAreReadAsTypedOrRejected(t *testing.T) {
@@ -32,7 +33,7 @@ func TestRatesAreReadAsTypedOrRejected(t *testing.T) {
 }
 
 func TestArrivalsContinueWhileABacklogGrows(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var pool workerPool // serves 20 calls a second
 		load := &openLoop{perSecond: 100, warmup: 10 * time.Second, duration: 40 * time.Second}
 		err := load.run(t.Context(), func(context.Context) (outcome, error) {
@@ -47,7 +48,7 @@ func TestArrivalsContinueWhileABacklogGrows(t *testing.T) {
 }
 
 func TestOpenLoopBoundsItsRequestsAndSamples(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		load := &openLoop{perSecond: 1.1 * maxOutstanding, duration: time.Second}
 		err := load.run(t.Context(), func(context.Context) (outcome, error) {
 			time.Sleep(time.Minute)
@@ -68,7 +69,7 @@ func TestOpenLoopBoundsItsRequestsAndSamples(t *testing.T) {
 }
 
 func TestOpenLoopStopsAtAnError(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		load := &openLoop{perSecond: 10, duration: time.Hour}
 		err := load.run(t.Context(), func(context.Context) (outcome, error) { return outcomeUnknown, io.EOF })
 		if !errors.Is(err, io.EOF) || load.offered != 1 {

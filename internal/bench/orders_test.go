@@ -5,13 +5,14 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
-	"testing/synctest"
 	"time"
+
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 func TestWarmUpLastsUntilTheSessionsAreWarm(t *testing.T) {
 	for warmup, want := range map[time.Duration]int{time.Second: warmUpOrdersPerSession, time.Minute: 60} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			placed := 0
 			s := orderSeries{cpu: databaseCPU{proc: fstest.MapFS{}}}
 			s.around = func(ctx context.Context, round func(context.Context) error) error { return round(ctx) }

@@ -2,14 +2,14 @@ package bench
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/assent-tx/assent"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 func TestClientsBackOffWhenTheSDKGivesUpUnderOverload(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		b := &run{cfg: Config{Concurrency: 1}}
 		results := []error{&assent.Error{Reason: assent.ReasonOverloaded}, nil, errDone}
 		s, err := b.inParallel(t.Context(), time.Minute, func(*client) error {

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -19,6 +18,7 @@ import (
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/publish"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/test/bubble"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -178,7 +178,7 @@ func TestDeletionPassesTheMarkersOfOtherShardsOnce(t *testing.T) {
 }
 
 func TestLaneLingersOnlyAfterASharedTransaction(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		l := &lane{jobs: make(chan *job, maxBatchJobs)}
 		for i, c := range []struct {
 			jobs int
@@ -216,7 +216,7 @@ func TestMarkersAreNotReadUpToAnUnknownOffset(t *testing.T) {
 }
 
 func TestRejectedMessagesAreRetriedAloneWithBackoff(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		s := newSuspects()
 		rejected := &attemptError{errors.New("rejected"), true}
 		expect := func(branch uint32, result error, want string) {

@@ -7,10 +7,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/assent-tx/assent/internal/agent/publish"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 func event(routingKey string, id int, headers ...publish.Header) *message {
@@ -54,7 +54,7 @@ func tryAll(f *failingRoutes, events []*message, v verdict) (published int) {
 
 func TestFailingRouteGetsOneProbeAtATime(t *testing.T) {
 	for failure, text := range map[verdict]string{rejected: "rejects messages", silent: "does not confirm"} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			f := newFailingRoutes()
 			inFlight, _ := f.admit(event("paid", 0))
 			var calls []*attempt
@@ -90,7 +90,7 @@ func TestFailingRouteGetsOneProbeAtATime(t *testing.T) {
 }
 
 func TestInconclusiveProbeFreesItsRoute(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		f := newFailingRoutes()
 		try(f, event("paid", 0), silent)
 		time.Sleep(minProbeDelay)
@@ -104,7 +104,7 @@ func TestInconclusiveProbeFreesItsRoute(t *testing.T) {
 
 // The calls arrive in lockstep, so without rotation the first message would always be the probe.
 func TestProbeRotatesAmongTheMessages(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		f := newFailingRoutes()
 		var probes []int
 		for range 7 {
@@ -131,7 +131,7 @@ func TestProbeRotatesAmongTheMessages(t *testing.T) {
 }
 
 func TestOnlyAMissingConfirmHoldsBackNewMessages(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		for failure, want := range map[verdict]bool{rejected: true, silent: false} {
 			f := newFailingRoutes()
 			try(f, event("paid", 0), failure)
@@ -143,7 +143,7 @@ func TestOnlyAMissingConfirmHoldsBackNewMessages(t *testing.T) {
 }
 
 func TestMessagesThatAreAlwaysRejectedStarveNoOthers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		f, large := newFailingRoutes(), make([]byte, 6000)
 		var poison []*message
 		for id := range 101 {
@@ -172,7 +172,7 @@ func TestMessagesThatAreAlwaysRejectedStarveNoOthers(t *testing.T) {
 
 // One queue stays full, and its calls always come first. The other is full for a while.
 func TestFullQueueDelaysNoOtherRoute(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		f, full, other := newFailingRoutes(), eventPerKey("audit", 100), eventPerKey("billing", 100)
 		for round, v := range append(slices.Repeat([]verdict{rejected}, 70), confirmed) {
 			tryAll(f, full, rejected)
@@ -204,7 +204,7 @@ func TestFewCallsForAStalledExchangeWaitLong(t *testing.T) {
 		"a confirm is late":    func(_, hurried *attempt) { hurried.end(silent); hurried.answer() },
 		"only short waits end": func(_, hurried *attempt) { time.Sleep(maxStallAge - maxProbeDelay); hurried.end(silent) },
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			f, events := newFailingRoutes(), eventPerKey("order", 100)
 			tryAll(f, events, silent)
 			try(f, event("full", 0), rejected)
@@ -255,7 +255,7 @@ func TestHeadersSelectTheRouteOnlyWithoutARoutingKey(t *testing.T) {
 }
 
 func TestTableOfFailingRoutesIsBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		f, events := newFailingRoutes(), eventPerKey("order", maxFailingRoutes+10)
 		tryAll(f, events, rejected)
 		if n := tryAll(f, events, rejected); n != 10 || len(f.routes) != maxFailingRoutes {

@@ -9,14 +9,14 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/assent-tx/assent/internal/agent/sqlagent/change"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 func TestFailingExpiryIsLoggedOnceAndBacksOff(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var logged bytes.Buffer
 		attempts := 0
 		e := &Expiry{interval: expiryInterval, log: slog.New(slog.NewTextHandler(&logged, nil))}
@@ -44,7 +44,7 @@ func (unreachableServer) Connect(context.Context) (driver.Conn, error) {
 }
 
 func TestFailingCheckOfCountersWarnsOnceAMinute(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var logged bytes.Buffer
 		e := &Expiry{dialect: change.MySQL, count: 1, log: slog.New(slog.NewTextHandler(&logged, nil))}
 		e.table.DB = sql.OpenDB(unreachableServer{})

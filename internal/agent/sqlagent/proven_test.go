@@ -2,14 +2,14 @@ package sqlagent
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"github.com/assent-tx/assent/internal/test/bubble"
 	"github.com/assent-tx/assent/participant"
 )
 
 func TestDistrustEndsWithALaterRehearsal(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		in := invocation{template: &template{definition: &definition{Confirm: make([]templateStatement, 1)}}}
 		expect := func(when string, want bool) {
 			t.Helper()

@@ -6,7 +6,6 @@ import (
 	"runtime"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/cluster/peer"
@@ -14,6 +13,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/bubble"
 	"github.com/assent-tx/assent/internal/test/porttest"
 )
 
@@ -48,7 +48,7 @@ func TestRefillIsLimitedInRate(t *testing.T) {
 	if err != nil || len(records) != 1 {
 		t.Fatalf("%d records: %v", len(records), err)
 	}
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		addresses := func(string) []string { return []string{far.Addr().String()} }
 		cluster := func() string { return "c" }
 		port := peer.New(near, peer.Config{Self: "n2@2", Cluster: cluster, Addresses: addresses})

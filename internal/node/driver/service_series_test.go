@@ -5,14 +5,15 @@ import (
 	"slices"
 	"strconv"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 func TestServiceWithAnEventReplacesOnlyAnIdleOne(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		vec := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "events"}, []string{"service"})
 		reg := prometheus.NewRegistry()
 		reg.MustRegister(vec)

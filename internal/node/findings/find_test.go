@@ -9,11 +9,11 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 // world is a Source: three nodes, and the services a and b.
@@ -525,7 +525,7 @@ func TestEveryKindOfProblemYieldsAFindingWithAdvice(t *testing.T) {
 	for _, c := range cases {
 		covered += c.want + " "
 		t.Run(c.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				w := calm()
 				c.change(w)
 				s := NewCache(w).Get()
@@ -585,7 +585,7 @@ func (w transferring) Cluster(ctx context.Context) (wire.Cluster, error) {
 }
 
 func TestTransferOfLeadershipIsNoFinding(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		if found := NewCache(transferring{calm()}).Get().Findings; len(found) > 0 {
 			t.Errorf("got %+v", found)
 		}
@@ -594,7 +594,7 @@ func TestTransferOfLeadershipIsNoFinding(t *testing.T) {
 
 func TestViewersShareASnapshot(t *testing.T) {
 	w := calm()
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := NewCache(w)
 		view := func(want int32) {
 			t.Helper()
@@ -617,7 +617,7 @@ func TestViewersShareASnapshot(t *testing.T) {
 }
 
 func TestSnapshotDoesNotWaitForALeaderlessShard(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		for state, wait := range map[wire.MemberState]time.Duration{"down": 0, "up": transferWait} {
 			w, began := calm(), time.Now()
 			w.hangs, w.cluster.Shards[0].Leader, w.cluster.Members[0].State = true, "", state

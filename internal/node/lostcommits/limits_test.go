@@ -15,6 +15,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/evidence"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 // movedServices is a coordinator whose services have all moved to another server. Their comparisons never end.
@@ -46,7 +47,7 @@ func (m *movedServices) SearchAt(ctx context.Context, _ uint32, _ wire.SearchQue
 }
 
 func TestChecksAndComparisonsAreLimited(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		m := &movedServices{byName: map[string]*txn.Service{}}
 		for i := range 200 {
 			name := strconv.Itoa(i)

@@ -6,11 +6,11 @@ import (
 	"log/slog"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 // unwatched is a coordinator whose services report no run.
@@ -37,7 +37,7 @@ func (u *unwatched) Call(ctx context.Context, c *rm.Call) (rm.Result, error) {
 
 func TestUnwatchedInstancesAreProbedAtABoundedRate(t *testing.T) {
 	for services, want := range map[int]int{1: 6, 3000: 55} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			u := &unwatched{probes: map[string]int{}}
 			for n := range services {
 				u.services = append(u.services, &txn.Service{Name: fmt.Sprint("s", n), Instances: []*txn.Service{

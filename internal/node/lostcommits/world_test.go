@@ -17,6 +17,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/evidence"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 const shards = 2
@@ -52,7 +53,7 @@ type world struct {
 // inWorld runs a test whose service has two instances on a verified database.
 func inWorld(t *testing.T, test func(w *world, db *database)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		db := &database{run: "a", rows: map[string]rm.Outcome{}}
 		w := &world{t: t, state: txn.New(0, shards), onSearch: func() {}}
 		w.use(db, db)

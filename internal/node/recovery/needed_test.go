@@ -7,17 +7,17 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/node/lostcommits"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 func TestEntriesNeedTheRecordsOfTheirOwnServicesForALimitedTime(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		began, nowMs := time.Now(), uint64(time.Now().UnixMilli())
 		shop := &txn.Service{Name: "shop", Verification: txn.Verification{SinceMs: nowMs}}
 		for n := range uint64(lookupsPerRound + 1) {

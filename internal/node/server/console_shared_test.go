@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 type countedReads struct {
@@ -23,7 +24,7 @@ func (c *countedReads) Transaction(ctx context.Context, id string) (wire.Transac
 }
 
 func TestConsoleViewersShareReads(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		counted := &countedReads{}
 		shared := guard{next: counted}.sharing().next
 		send := func(ctx context.Context, id string, others bool, want int64) {

@@ -5,14 +5,14 @@ import (
 	"log/slog"
 	"slices"
 	"testing"
-	"testing/synctest"
 
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 func TestSilentDatabaseIsCalledOncePerSweepUntilItResponds(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		calls := 0
 		w, s := start(t, func(w *world) {
 			for i := range 3 {
@@ -43,7 +43,7 @@ func TestSilentDatabaseIsCalledOncePerSweepUntilItResponds(t *testing.T) {
 }
 
 func TestFailedCheckEndsNothing(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w, s := start(t, func(w *world) {
 			w.add(ours, "unknown")
 			w.onCheck = func(wire.OrphanQuery) (wire.OrphanCheck, error) { return wire.OrphanCheck{}, errors.New("no leader") }

@@ -6,10 +6,10 @@ import (
 	"strconv"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 // hangingLists is a world whose services never respond to a listing.
@@ -25,7 +25,7 @@ func (h *hangingLists) List(ctx context.Context, _ Service, _ string) (*rm.Listi
 }
 
 func TestConcurrentSweepsAreLimited(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		h := &hangingLists{world: &world{services: map[string]Service{}}}
 		for i := range 200 {
 			name := strconv.Itoa(i)

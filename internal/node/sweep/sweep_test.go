@@ -21,6 +21,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 const ours = "c1"
@@ -158,7 +159,7 @@ func TestOnlyAbandonedBranchesAreRolledBack(t *testing.T) {
 		{"", "aborted", "bank", 0, wire.OrphanUnnamedCluster},
 		{"", "preparing", "bank", 0, ""},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			w, s := start(t, func(w *world) {
 				w.add(c.cluster, c.state)
 				w.owner = c.owner
@@ -173,7 +174,7 @@ func TestOnlyAbandonedBranchesAreRolledBack(t *testing.T) {
 }
 
 func TestBranchEndingDuringSweepIsNotAnOrphan(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w, s := start(t, func(w *world) {
 			w.add(ours, "committed")
 			w.add(ours, "aborted")
@@ -193,7 +194,7 @@ func TestARollbackThatChangesNothingIsReportedAndRetried(t *testing.T) {
 		"status 412":  func(w *world) { w.endErr = errors.New("status 412") },
 		"still lists": func(w *world) { w.sticky = true },
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			w, s := start(t, func(w *world) {
 				w.add(ours, "aborted")
 				edit(w)
@@ -214,7 +215,7 @@ func TestARollbackThatChangesNothingIsReportedAndRetried(t *testing.T) {
 }
 
 func TestOneUnreachableShardDoesNotStopTheSweep(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w, s := start(t, func(w *world) {
 			w.add(ours, "unreachable")
 			w.add(ours, "aborted")
@@ -229,7 +230,7 @@ func TestOneUnreachableShardDoesNotStopTheSweep(t *testing.T) {
 }
 
 func TestFindingsOutlastAFailedSweep(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w, s := start(t, func(w *world) { w.add(ours, "committed") })
 		w.after(oneSweep, func() { w.listErr, w.lists = errors.New("status 503"), nil })
 		w.after(time.Hour, func() {
@@ -251,7 +252,7 @@ func TestFindingsOutlastAFailedSweep(t *testing.T) {
 }
 
 func TestListingsAndReportsAreBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w, s := start(t, func(w *world) {
 			w.services["shop"] = Service{Name: "shop"}
 			for range maxBranches + 1 {
@@ -274,7 +275,7 @@ func TestListingsAndReportsAreBounded(t *testing.T) {
 }
 
 func TestSweepsRunPeriodicallyAndAfterChanges(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w, s := start(t, func(*world) {})
 		expect := func(what string, within time.Duration, sweeps int, then func()) {
 			t.Helper()
@@ -306,7 +307,7 @@ func TestSweepsRunPeriodicallyAndAfterChanges(t *testing.T) {
 
 func TestSweepsAreSpreadOut(t *testing.T) {
 	const services = 2000
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w, _ := start(t, func(w *world) {
 			for i := 1; i < services; i++ {
 				w.services[fmt.Sprint(i)] = Service{Name: fmt.Sprint(i)}
@@ -326,7 +327,7 @@ func TestSweepsAreSpreadOut(t *testing.T) {
 }
 
 func TestFailingCleanupIsReportedUntilItRecovers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w, s := start(t, func(w *world) { w.cleanup = cleanup.Failure{AgeMs: time.Hour.Milliseconds(), Error: "denied\x1b"} })
 		w.after(oneSweep, func() {
 			failures := s.Report().CleanupErrors

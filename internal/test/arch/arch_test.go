@@ -38,6 +38,7 @@ func TestSourceTreeFollowsArchitectureRules(t *testing.T) {
 	t.Run("imports", func(t *testing.T) { report(t, Imports(product)) })
 	t.Run("clock", func(t *testing.T) { report(t, Clock(product)) })
 	t.Run("inputs", func(t *testing.T) { report(t, Inputs(product, RawInputs)) })
+	t.Run("bubbles", func(t *testing.T) { report(t, Bubbles(product)) })
 	t.Run("names", func(t *testing.T) { report(t, Names(tree)) })
 	t.Run("comments", func(t *testing.T) { report(t, Comments(tree)) })
 	t.Run("skips", func(t *testing.T) { report(t, Skips(tree)) })
@@ -177,6 +178,7 @@ func TestRulesDetectViolations(t *testing.T) {
 	var found []Finding
 	found = append(found, Imports(tree)...)
 	found = append(found, Clock(tree)...)
+	found = append(found, Bubbles(tree)...)
 	found = append(found, Names(tree)...)
 	found = append(found, Comments(tree)...)
 	found = append(found, Skips(tree)...)

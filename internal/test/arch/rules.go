@@ -112,6 +112,18 @@ func Clock(t *Tree) (found []Finding) {
 	return found
 }
 
+// Bubbles finds tests that enter virtual time without internal/test/bubble.
+func Bubbles(t *Tree) (found []Finding) {
+	t.each(true, func(f *File) {
+		selectors(f.AST, func(at token.Pos, pkg, name string) {
+			if pkg == "testing/synctest" && name == "Test" && f.Dir != "internal/test/bubble" {
+				found = append(found, t.finding(at, "synctest.Test can crash the race detector: use bubble.Test"))
+			}
+		})
+	})
+	return found
+}
+
 // Names finds packages and directories with meaningless names, such as util.
 func Names(t *Tree) (found []Finding) {
 	for _, dir := range t.sorted() {

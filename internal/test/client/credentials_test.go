@@ -9,10 +9,10 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/assent-tx/assent"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 // answeredBy returns a client whose transaction requests go to the given handler. If that
@@ -64,7 +64,7 @@ func TestRejectedCommitWithCheckIsUnknown(t *testing.T) {
 }
 
 func TestRateLimitIsWaitedOut(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		id, free, attempts := assent.NewID(), time.Now().Add(time.Minute), 0
 		_, err := answeredBy(t, func(w http.ResponseWriter, _ *http.Request) bool {
 			if attempts++; time.Now().Before(free) {

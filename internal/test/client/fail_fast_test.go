@@ -12,10 +12,10 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/assent-tx/assent"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 // shaky is a coordinator that commits every local commit, unless its fault handles the request.
@@ -104,7 +104,7 @@ func (s *shaky) order(t *testing.T, deadline time.Duration) (held time.Duration,
 }
 
 func TestLocalCommitWaitsForItsMarkUntilItsDeadline(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		id := assent.NewID()
 		var freeAt time.Time
 		s := newShaky(t, false, func(w http.ResponseWriter, r *http.Request, _ bool) (bool, error) {
@@ -132,7 +132,7 @@ func TestLocalCommitWaitsForItsMarkUntilItsDeadline(t *testing.T) {
 }
 
 func TestCanceledCallsDoNotAddUpToAnOutage(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		s := newShaky(t, true, hangs)
 		for range 7 {
 			ctx, cancel := context.WithCancel(t.Context())
@@ -159,7 +159,7 @@ func causeOf(err error) string {
 
 func TestFailFastHoldsOneConnectionDuringAnOutageOfTheCoordinator(t *testing.T) {
 	for name, f := range map[string]fault{"refused": refusesConnections, "hanging": hangs, "leaderless": hasNoLeader} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			s := newShaky(t, true, f)
 			held, err := s.order(t, time.Minute)
 			if causeOf(err) != "coordinator_down" || held < 5*time.Second || held > 7*time.Second {
@@ -195,7 +195,7 @@ func TestFailFastHoldsOneConnectionDuringAnOutageOfTheCoordinator(t *testing.T) 
 
 func TestQuickRestartsStayInvisible(t *testing.T) {
 	for failFast, outage := range map[bool]time.Duration{true: 4 * time.Second, false: 40 * time.Second} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			s := newShaky(t, failFast, refusesConnections)
 			if _, err := s.order(t, time.Second); err == nil { // an old failure is not part of the next outage
 				t.Fatal("an order succeeded without a coordinator")
@@ -213,7 +213,7 @@ func TestQuickRestartsStayInvisible(t *testing.T) {
 }
 
 func TestShortDeadlinesAddUpToAKnownOutage(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		s := newShaky(t, true, refusesConnections)
 		var err error
 		for range 4 {
@@ -227,7 +227,7 @@ func TestShortDeadlinesAddUpToAKnownOutage(t *testing.T) {
 
 func TestFailFastGivesUpOnRejections(t *testing.T) {
 	for cause, most := range map[string]time.Duration{"service_down": 0, "key": 2 * time.Second} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			s := newShaky(t, true, func(w http.ResponseWriter, _ *http.Request, _ bool) (bool, error) {
 				w.WriteHeader(http.StatusTooManyRequests)
 				fmt.Fprintf(w, `{"details":[{"reason":"OVERLOADED","metadata":{"cause":%q}},{"retryDelay":"0.500s"}]}`, cause)
@@ -241,7 +241,7 @@ func TestFailFastGivesUpOnRejections(t *testing.T) {
 }
 
 func TestFailFastWaitsForASlowVote(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		votesAt := time.Now().Add(30 * time.Second)
 		s := newShaky(t, true, func(w http.ResponseWriter, r *http.Request, _ bool) (bool, error) {
 			if time.Now().After(votesAt) {
@@ -271,7 +271,7 @@ func TestFailFastWorksWithANodeThatLacksIt(t *testing.T) {
 }
 
 func TestFailFastEndsAtTheMark(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		s := newShaky(t, true, func(w http.ResponseWriter, r *http.Request, failFast bool) (bool, error) {
 			if failFast {
 				return false, nil

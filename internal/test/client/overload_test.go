@@ -10,10 +10,10 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/assent-tx/assent"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 func rejectAsOverloaded(w http.ResponseWriter, service string) {
@@ -60,7 +60,7 @@ func arrive(calls int, f func()) {
 }
 
 func TestFloodIsNotMultipliedAndLeavesOtherServicesTheirRetries(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const calls = 3000
 		var busy, quiet atomic.Int64
 		c := overloadedClient(t, func(service string) bool {
@@ -89,7 +89,7 @@ func TestFloodIsNotMultipliedAndLeavesOtherServicesTheirRetries(t *testing.T) {
 }
 
 func TestAcceptedWorkPaysForOccasionalRetries(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var requests atomic.Int64
 		c := overloadedClient(t, func(string) bool { return requests.Add(1)%12 == 0 })
 		arrive(3000, func() {
@@ -101,7 +101,7 @@ func TestAcceptedWorkPaysForOccasionalRetries(t *testing.T) {
 }
 
 func TestFewWorkersWaitOutALongOverload(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		end := time.Now().Add(10 * time.Minute)
 		c := overloadedClient(t, func(string) bool { return time.Now().Before(end) })
 		arrive(10, func() {
@@ -132,7 +132,7 @@ func TestOpenWorkIsRetriedBeyondTheBudget(t *testing.T) {
 			return err
 		}},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			end := time.Now().Add(10 * time.Second)
 			var seen sync.Map
 			c := answeredBy(t, func(w http.ResponseWriter, r *http.Request) bool {

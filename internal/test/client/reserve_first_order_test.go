@@ -12,10 +12,10 @@ import (
 	"path"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/assent-tx/assent"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 const (
@@ -188,7 +188,7 @@ func TestReserveFirstRollsBackWithoutItsPlace(t *testing.T) {
 		"refused, and fails too": {refusesConnections, true, "has not responded", 7 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				o, began := (&orderer{mark: mysqlMark, fault: test.fault}).start(t, test.failFast), time.Now()
 				steps, err := o.reserve(t.Context(), "order/17")
 				if !strings.HasSuffix(steps, " function order ROLLBACK rollback") || time.Since(began) > test.within {
@@ -204,7 +204,7 @@ func TestReserveFirstRollsBackWithoutItsPlace(t *testing.T) {
 
 func TestReserveFirstRetriesItsOrderRequest(t *testing.T) {
 	for _, failFast := range []bool{false, true} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			electedAt := time.Now().Add(2 * time.Second)
 			o := &orderer{mark: mysqlMark, fault: func(w http.ResponseWriter, _ *http.Request, _ bool) (bool, error) {
 				if !time.Now().Before(electedAt) {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/assenttest"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 // These tests run in virtual time, with a Recorder and the real pool of database/sql.
@@ -125,7 +126,7 @@ func wantCount(t *testing.T, what string, got *atomic.Int64, want int) {
 }
 
 func TestBurstReservesOnlyWhatThePoolCanStore(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		s := newBusyShop(t)
 		s.burst(t, 5000, "bank", 200*time.Millisecond) // 100 a second, so the burst lasts five idle timeouts
 		for range 50 {
@@ -143,7 +144,7 @@ func TestBurstReservesOnlyWhatThePoolCanStore(t *testing.T) {
 // Quick calls just before the stall are no evidence that other calls get through during it.
 func TestStalledServiceDoesNotMultiplyTheLimit(t *testing.T) {
 	for _, earlier := range []int{0, 1} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			s := newBusyShop(t)
 			s.burst(t, earlier, "bank", 0)
 			s.Answer("bank", s.queue(2*time.Second, 0))
@@ -155,7 +156,7 @@ func TestStalledServiceDoesNotMultiplyTheLimit(t *testing.T) {
 }
 
 func TestSlowPoolLowersTheLimitUntilItRecovers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		s := newBusyShop(t)
 		s.burst(t, 2000, "bank", 2*time.Second) // 10 a second, so some of the first calls must expire
 		time.Sleep(poolWait + time.Second)
@@ -190,7 +191,7 @@ func (s *busyShop) queue(stall, each time.Duration) assenttest.Answer {
 // If every submission gave up its slot after 250 ms, 512 a second would join a queue that serves 200.
 func TestBurstDoesNotFloodASlowCoordinator(t *testing.T) {
 	for _, stall := range []time.Duration{0, 3 * time.Second} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			s := newBusyShop(t)
 			s.Answer("bank", s.queue(stall, 5*time.Millisecond))
 			s.burst(t, 2500, "bank", 0)
@@ -202,7 +203,7 @@ func TestBurstDoesNotFloodASlowCoordinator(t *testing.T) {
 
 func TestHotKeyDoesNotHoldUpOtherOrders(t *testing.T) {
 	for _, each := range []time.Duration{30 * time.Millisecond, 3 * time.Second} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			s := newBusyShop(t)
 			var turns atomic.Int64
 			s.Answer("hot", func(ctx context.Context, payload json.RawMessage) (any, error) {
@@ -230,7 +231,7 @@ func TestHotKeyDoesNotHoldUpOtherOrders(t *testing.T) {
 }
 
 func TestOrdersResumeAfterThePoolWasExhaustedForAMinute(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		s := newBusyShop(t)
 		release := s.exhaust(t)
 		s.burst(t, 3000, "bank", time.Millisecond)
@@ -246,7 +247,7 @@ func TestOrdersResumeAfterThePoolWasExhaustedForAMinute(t *testing.T) {
 }
 
 func TestHungServiceDoesNotHoldUpOtherOrders(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		s := newBusyShop(t)
 		s.Answer("hung", assenttest.Silent)
 		s.burst(t, reserveLimit, "hung", 0)
@@ -268,7 +269,7 @@ func TestHungServiceDoesNotHoldUpOtherOrders(t *testing.T) {
 
 // A hot key makes its calls wait, and then lets many of them through.
 func TestSlowSubmissionsCountAgainOnceTheyHaveReserved(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		s := newBusyShop(t)
 		s.Answer("hot", assenttest.Slow(time.Second, s.reserve))
 		s.burst(t, 2*reserveLimit, "hot", 0)
@@ -307,7 +308,7 @@ func wantText(t *testing.T, err error, text string) {
 }
 
 func TestFailedCallsFreeTheirSlotsAndConnections(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		s := newBusyShop(t)
 		s.Answer("refusing", assenttest.No("sold out"))
 		s.Answer("hung", assenttest.Silent)
@@ -400,7 +401,7 @@ func (s *busyShop) orderWithin(t *testing.T, deadline, takes time.Duration) {
 }
 
 func TestBurstMayUseItsWholeDeadline(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		s := newBusyShop(t)
 		for range 1900 {
 			s.orderWithin(t, 20*time.Second, 200*time.Millisecond) // the pool serves 100 a second
@@ -411,7 +412,7 @@ func TestBurstMayUseItsWholeDeadline(t *testing.T) {
 }
 
 func TestOverloadRejectsBeforeItSubmits(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		s := newBusyShop(t)
 		s.Answer("bank", assenttest.Slow(50*time.Millisecond, s.reserve))
 		const orders = 3600 // 60 a second, of which the pool serves 20

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 // slowChecks is a coordinator whose checks end with state once respond is closed.
@@ -78,7 +79,7 @@ func blocks(f func()) bool {
 }
 
 func TestReturnEarlyIsBoundedAndCloseSendsThePendingRequests(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const slots = 64
 		s := newSlowChecks(t, "committed", assent.Config{ReturnEarly: true})
 		place := func() {
@@ -117,7 +118,7 @@ func TestReturnEarlyWaitsUnlessTheCommitIsCertainAndTheCallerAgrees(t *testing.T
 		returnEarly, completed bool
 		commitErr              error
 	}{"default": {}, "Completed": {true, true, nil}, "failed COMMIT": {true, false, errBroken}} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			s := newSlowChecks(t, "aborted", assent.Config{ReturnEarly: c.returnEarly})
 			close(s.respond)
 			_, err := s.place(t.Context(), assent.Submission{Completed: c.completed}, c.commitErr)
@@ -132,7 +133,7 @@ func TestReturnEarlyLogsALostCommitEvenWithoutALogger(t *testing.T) {
 	var logged bytes.Buffer
 	defer log.SetOutput(log.Writer())
 	log.SetOutput(&logged)
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		type traceKey struct{}
 		s := newSlowChecks(t, "aborted", assent.Config{ReturnEarly: true, Trace: func(ctx context.Context, h http.Header) {
 			if parent, ok := ctx.Value(traceKey{}).(string); ok {
@@ -154,7 +155,7 @@ func TestReturnEarlyLogsALostCommitEvenWithoutALogger(t *testing.T) {
 }
 
 func TestCloseGivesUpOnASilentCoordinator(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var logged bytes.Buffer
 		s := newSlowChecks(t, "committed", assent.Config{ReturnEarly: true, Logger: slog.New(slog.NewTextHandler(&logged, nil))})
 		got, err := s.place(t.Context(), assent.Submission{}, nil)

@@ -5,11 +5,11 @@ package overload
 import (
 	"math/rand/v2"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/rm/queue"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 // watchAdvice asks every second for the max_in_flight that status would name for the service "cards". It returns the lowest, or 0.
@@ -49,7 +49,7 @@ func TestProviderWithoutAQueueGetsNoAdviceAndLosesNothing(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			for seed := range uint64(4) {
-				synctest.Test(t, func(t *testing.T) {
+				bubble.Test(t, func(t *testing.T) {
 					w := newWorld(t, 1)
 					w.register("cards", &service{})
 					l := w.offer(submitsWithin(5*time.Second, func(n int) []wire.Operation {
@@ -67,7 +67,7 @@ func TestProviderWithoutAQueueGetsNoAdviceAndLosesNothing(t *testing.T) {
 // The window mistakes such a provider for a queue for a while. An operator's limit would make that mistake last.
 func TestProviderThatSlowsDownGraduallyGetsNoAdvice(t *testing.T) {
 	for _, calls := range []int{36, 72, 200} { // until it is slowest; it recovers at the same pace
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			w := newWorld(t, 1)
 			w.register("cards", &service{timeout: 10 * time.Second})
 			w.offer(submits(func(n int) []wire.Operation {
@@ -88,7 +88,7 @@ func TestAdviceForASaturatedProviderKeepsItsThroughput(t *testing.T) {
 	}{{4, 100 * ms}, {2, 500 * ms}, {4, time.Second}} {
 		capacity := float64(c.workers) / c.work.Seconds()
 		flood := func(maxInFlight int) (share float64, advice int) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				w := newWorld(t, 1)
 				w.register("cards", &service{workers: c.workers, maxInFlight: maxInFlight, work: c.work, finish: c.work})
 				l := w.offer(submits(saga("cards")), phase{30, 6 * capacity})

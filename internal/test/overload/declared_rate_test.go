@@ -6,12 +6,12 @@ import (
 	"context"
 	"fmt"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 // declaring returns a provider that has declared its quota, and allows a second's burst.
@@ -48,7 +48,7 @@ func TestFloodCommitsTheDeclaredRate(t *testing.T) {
 				ids, failover bool
 			}{{1, 1, true, false}, {1, 1, false, true}, {3, 6, true, false}, {3, 6, false, false}, {3, 6, true, true}, {3, 6, false, true}} {
 				t.Run(fmt.Sprintf("%v times %v %+v", times, quota, c), func(t *testing.T) {
-					synctest.Test(t, func(t *testing.T) {
+					bubble.Test(t, func(t *testing.T) {
 						w := newCluster(t, c.nodes, c.shards)
 						cards := w.register("cards", declaring(quota))
 						l := w.offer(w.submits(saga("cards"), c.ids), phase{seconds, times * quota})
@@ -79,7 +79,7 @@ func TestTransactionsWithTwoCallsCommitHalfTheDeclaredRate(t *testing.T) {
 	} {
 		for _, quota := range []float64{20, 2} {
 			t.Run(fmt.Sprint(name, " at ", quota), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
+				bubble.Test(t, func(t *testing.T) {
 					w, seconds := newCluster(t, 3, 6), max(40, 200/quota)
 					cards := declaring(quota)
 					cards.limit = bucket(quota, max(quota, 3)) // a commit follows its prepare at once
@@ -101,7 +101,7 @@ func TestNodesKeepToTheRateWithADistantOrUnreachableLender(t *testing.T) {
 	} {
 		for _, quota := range []float64{20, 0.5} {
 			t.Run(fmt.Sprint(name, " at ", quota), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
+				bubble.Test(t, func(t *testing.T) {
 					w, seconds := newCluster(t, 3, 6), max(30, 200/quota)
 					cards := declaring(quota)
 					cards.limit = bucket(quota, max(quota, 3)) // without a lender, the three nodes' calls may coincide
@@ -117,7 +117,7 @@ func TestNodesKeepToTheRateWithADistantOrUnreachableLender(t *testing.T) {
 }
 
 func TestWorkWithinTheDeclaredRateIsNotRejected(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newCluster(t, 3, 6)
 		cards := w.register("cards", declaring(20))
 		// The burst has about 100 sagas, which need 5 of the 7 s that they may wait.
@@ -130,7 +130,7 @@ func TestWorkWithinTheDeclaredRateIsNotRejected(t *testing.T) {
 }
 
 func TestMessagesAndNewWorkShareTheDeclaredRate(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const quota, seconds = 20, 30
 		w := newCluster(t, 3, 6)
 		cards := w.register("cards", declaring(quota))
@@ -146,7 +146,7 @@ func TestMessagesAndNewWorkShareTheDeclaredRate(t *testing.T) {
 }
 
 func TestUndosGoAheadOfAFloodOnOtherNodes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const quota, sagas = 20, 40
 		w := newCluster(t, 3, 6)
 		cards := w.register("cards", declaring(quota))
@@ -177,7 +177,7 @@ func TestUndosGoAheadOfAFloodOnOtherNodes(t *testing.T) {
 }
 
 func TestDeclaredRateChangesUnderLoad(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newCluster(t, 3, 6)
 		w.register("cards", &service{work: 50 * ms, declares: 20})
 		rates := []float64{20, 5, 0.01, 40, 0}
@@ -197,7 +197,7 @@ func TestDeclaredRateChangesUnderLoad(t *testing.T) {
 
 // The flooding customer turns the inferred throttle on in TestWithoutInferredLimitsAFloodingCustomerStopsNoOthers.
 func TestDeclaredRateTurnsTheThrottleOff(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
 		limit := forEachCustomer(func() rateLimit { return bucket(5, 5) })
 		w.register("cards", &service{work: 50 * ms, finish: 50 * ms, limit: limit, retryAfter: time.Second, declares: 1000})
@@ -215,7 +215,7 @@ func TestSimultaneousExcessIsRejectedAtSubmission(t *testing.T) {
 		"two-phase commits": func(n int) []wire.Operation { return []wire.Operation{op("cards", n), op("db", n)} },
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				w := newWorld(t, 1)
 				cards := w.register("cards", declaring(4))
 				w.register("db", &service{})
@@ -232,7 +232,7 @@ func TestSimultaneousExcessIsRejectedAtSubmission(t *testing.T) {
 
 // An abort leaves a rollback for each prepare that still waits for its turn.
 func TestRollbacksOfUnsentPreparesKeepToTheRate(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
 		cards := w.register("cards", declaring(4))
 		w.register("db", &service{})
@@ -258,7 +258,7 @@ func TestRollbacksOfUnsentPreparesKeepToTheRate(t *testing.T) {
 }
 
 func TestPreparedBranchLimitsTheWaitForATurn(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const quota, seconds = 4, 60
 		w := newWorld(t, 1, func(c *shard.Config) { c.MaxPreparedUs = 5_000_000 })
 		w.register("cards", declaring(quota))

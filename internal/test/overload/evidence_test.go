@@ -10,11 +10,11 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 var (
@@ -99,7 +99,7 @@ func drawOperations(dice *rand.Rand, isSaga bool, source int) operations {
 
 // run returns the results of each source, with flow control or in a plain queue.
 func (l *workload) run(t *testing.T, plain bool) (loads []*load) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		start := newWorld
 		if plain {
 			start = newPlainWorld
@@ -200,7 +200,7 @@ func TestOrdinaryQueuesAreNotRejected(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				w := newWorld(t, 1)
 				w.register("stock", &service{workers: 2, work: 46 * ms})
 				for _, l := range offer(w) {
@@ -214,7 +214,7 @@ func TestOrdinaryQueuesAreNotRejected(t *testing.T) {
 }
 
 func TestFloodIsAcceptedWithoutTheRule(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, func(cfg *shard.Config) { cfg.NoWaitingTimeRule = true })
 		w.register("stock", busyService())
 		l := w.offer(submits(at("stock", "")), phase{20, 80})
@@ -243,7 +243,7 @@ func TestLatenessThatAQueueHasNotCausedIsNoEvidence(t *testing.T) {
 		"an impatient client": submitsWithin(time.Second, hotTransfer),
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				w := newWorld(t, 1)
 				w.register("bank", &service{})
 				w.register("stock", &service{workers: 4, work: 100 * ms})
@@ -262,7 +262,7 @@ func TestLatenessThatAQueueHasNotCausedIsNoEvidence(t *testing.T) {
 func TestOutageIsNoEvidence(t *testing.T) {
 	b := &bottlenecks[0]
 	for _, factor := range []float64{0.5, 3} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			w, stock := b.start(t, 1)
 			l := w.offer(b.client, phase{55, factor * b.capacity})
 			time.Sleep(4 * time.Second)

@@ -4,17 +4,17 @@ package overload
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 // A retry waits for the holder of its key, although a limit rejects the retry. The holder may still commit under the next
 // leader, so the retry must not get that rejection.
 func TestChangeOfLeaderDoesNotSkipTheHolderOfAKey(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
 		w.register("cards", &service{work: 2 * time.Second})
 		order := wire.Submission{IdempotencyKey: "order/1", Operations: saga("cards")(0), Wait: wire.WaitNone}

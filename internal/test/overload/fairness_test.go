@@ -6,12 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 // untilOverflow is how long 1.7 times the capacity takes to make transactions late, with some to spare. The queue is then
@@ -40,7 +40,7 @@ func TestOtherWorkCommitsBesideAFlood(t *testing.T) {
 		{"a message", submits(saga("stock")), submits(message)},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				w := newWorld(t, 1)
 				w.register("bank", &service{})
 				w.register("stock", busyService())
@@ -54,7 +54,7 @@ func TestOtherWorkCommitsBesideAFlood(t *testing.T) {
 }
 
 func TestJobDoesNotHoldBackOtherWorkAtItsService(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
 		w.register("stock", busyService())
 		job := w.offer(submitsWithin(time.Hour, at("stock", "")), phase{2, 500})
@@ -66,7 +66,7 @@ func TestJobDoesNotHoldBackOtherWorkAtItsService(t *testing.T) {
 }
 
 func TestJobThatFloodsTheInsideOfAServiceDrains(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
 		w.register("stock", &service{workers: 4, work: 400 * ms})
 		job := w.offer(submitsWithin(time.Hour, saga("stock")), phase{0.1, 6000})
@@ -91,7 +91,7 @@ func TestWorkThatCanFinishIsNotRejected(t *testing.T) {
 		{"a slow service with many workers", &service{work: 2800 * ms, maxInFlight: 4096}, submitsWithin(4*time.Second, at("stock", "")), []phase{{10, 5}, {10, 100}}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				w := newWorld(t, 1)
 				w.register("stock", c.service)
 				if l := w.offer(c.client, c.phases...); len(l.failures(0)) > 0 {
@@ -103,7 +103,7 @@ func TestWorkThatCanFinishIsNotRejected(t *testing.T) {
 }
 
 func TestServiceThatBecomesSlowIsNotTakenForOverloadedForLong(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
 		stock := w.register("stock", &service{work: 10 * ms, maxInFlight: 4096})
 		l := w.offer(submits(at("stock", "")), phase{90, 40})
@@ -117,7 +117,7 @@ func TestServiceThatBecomesSlowIsNotTakenForOverloadedForLong(t *testing.T) {
 }
 
 func TestRetriesOfAcceptedWorkAreNotRejected(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
 		w.register("stock", busyService())
 		byID := wire.Submission{ID: w.newID(), Operations: at("stock", "id")(0)}
@@ -149,7 +149,7 @@ func TestRetriesOfAcceptedWorkAreNotRejected(t *testing.T) {
 
 // ID_EXPIRED is what makes the driver look for the outcome in the history.
 func TestForgottenIDIsNotTakenForNewWork(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, func(cfg *shard.Config) { cfg.RetentionMs = 1000 })
 		w.register("stock", busyService())
 		s := wire.Submission{Operations: at("stock", "old")(0)}
@@ -164,7 +164,7 @@ func TestForgottenIDIsNotTakenForNewWork(t *testing.T) {
 }
 
 func TestStepThatAbortsAFailedJoinIsNotRejected(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
 		w.register("stock", busyService())
 		w.offer(takesSteps(at("stock", "")), phase{30, 34})
@@ -184,7 +184,7 @@ func TestStepThatAbortsAFailedJoinIsNotRejected(t *testing.T) {
 }
 
 func TestVitalsNameTheOverloadedService(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t, 2)
 		w.register("bank", &service{})
 		w.register("stock", busyService())
@@ -211,7 +211,7 @@ func TestLargestUserIsRejectedFirstNearTheLimit(t *testing.T) {
 		{"many identities at one service", func(n int) request { return request{fmt.Sprint("job", n), "s0"} }, []request{{"shop", "bank"}}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				w := newWorld(t, 1, func(cfg *shard.Config) { cfg.MaxOpenTransactions = limit })
 				w.register("bank", &service{})
 				for i := range 50 {
@@ -243,7 +243,7 @@ func TestLargestUserIsRejectedFirstNearTheLimit(t *testing.T) {
 }
 
 func TestSlowNodeKeepsCommittingForAllServices(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
 		w.register("bank", &service{})
 		w.register("stock", &service{})

@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 // taking makes the service respond to an operation after that long, without a worker. A negative time is an error.
@@ -38,7 +38,7 @@ func TestSlowOrFailingOperationDoesNotGetOthersRejected(t *testing.T) {
 		{"failing prepare", submits(prepared), submits(otherPrepared(-1))},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				w := newWorld(t, 1)
 				w.register("stock", &service{})
 				w.offer(c.other, phase{40, 5})
@@ -51,7 +51,7 @@ func TestSlowOrFailingOperationDoesNotGetOthersRejected(t *testing.T) {
 }
 
 func TestClientsThatWaitForResponsesMayQueueForMostOfTheirTimeout(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
 		w.register("bank", &service{})
 		w.register("stock", &service{work: 50 * ms, finish: 50 * ms})
@@ -71,7 +71,7 @@ func TestClientsThatWaitForResponsesMayQueueForMostOfTheirTimeout(t *testing.T) 
 }
 
 func TestOneLongHolderDoesNotCutLaterWaitsShort(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
 		w.register("stock", &service{})
 		slow := taking(2500*ms, op("stock", "hot"))

@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 // provider is a workload of sagas at a service that responds with 429.
@@ -63,7 +63,7 @@ func drawProvider(seed uint64) *provider {
 
 // run returns the results of each customer.
 func (p *provider) run(t *testing.T, start worldMaker) (loads []*load) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := start(t, p.shards)
 		w.register("cards", &service{work: p.work, finish: p.work, limit: p.newLimit(), retryAfter: p.retryAfter})
 		for customer, phases := range p.customers {
@@ -152,7 +152,7 @@ func TestRateLimitedProviderCommitsItsQuota(t *testing.T) {
 		{5, 2, time.Second, 400, 5},
 	} {
 		t.Run(fmt.Sprint(c.perSecond, " a second, ", c.size, " at once"), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				w := newWorld(t, 1)
 				cards := w.register("cards", &service{work: 50 * ms, finish: 50 * ms, limit: bucket(c.perSecond, c.size), retryAfter: c.retryAfter})
 				l := w.offer(submits(saga("cards")), phase{c.floodSeconds, 3 * c.perSecond}, phase{20, c.perSecond / 4})
@@ -180,7 +180,7 @@ func TestRateLimitedProviderCommitsItsQuota(t *testing.T) {
 func TestSagasWithTwoCallsShareAFloodedQuota(t *testing.T) {
 	const quota = 20
 	for _, actions := range [][]string{{"charge", "charge"}, {"book", "charge"}} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			w := newWorld(t, 1)
 			w.register("cards", &service{work: 43 * ms, finish: 43 * ms, limit: bucket(quota, quota)})
 			l := w.offer(submits(calls(0, actions...)), phase{60, 3 * quota / 2})
@@ -192,7 +192,7 @@ func TestSagasWithTwoCallsShareAFloodedQuota(t *testing.T) {
 }
 
 func TestLaterStepsDoNotWaitBehindALimitedCustomers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
 		limit := forEachCustomer(func() rateLimit { return bucket(2, 2) })
 		w.register("cards", &service{work: 20 * ms, limit: limit, retryAfter: time.Second})
@@ -206,7 +206,7 @@ func TestLaterStepsDoNotWaitBehindALimitedCustomers(t *testing.T) {
 }
 
 func TestCallsResumeSoonAfterASpellOf429s(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
 		cards := w.register("cards", &service{work: 50 * ms, limit: bucket(0, 0), retryAfter: time.Second})
 		l := w.offer(submits(saga("cards")), phase{15, 10})

@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 // begin submits a transaction without waiting for it, and returns its id.
@@ -33,7 +33,7 @@ func (w *world) get(id string) wire.Transaction {
 }
 
 func TestQueuedActionOfAnAbortedSagaIsNeverSent(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
 		cards := w.register("cards", &service{maxInFlight: 1, work: 2 * time.Second})
 		inFlight := w.begin(time.Second, action("cards", "charge"))
@@ -52,7 +52,7 @@ func TestQueuedActionOfAnAbortedSagaIsNeverSent(t *testing.T) {
 }
 
 func TestInheritedActionIsSentAndUndoneAfterAnAbort(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
 		cards := w.register("cards", &service{maxInFlight: 1, work: 2 * time.Second})
 		id := w.begin(time.Second, action("cards", "charge"))
@@ -65,7 +65,7 @@ func TestInheritedActionIsSentAndUndoneAfterAnAbort(t *testing.T) {
 }
 
 func TestRollbacksOfUnsentBranchesDoNotDisplaceUsefulCalls(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
 		stock := w.register("stock", &service{workers: 8, maxInFlight: 16, work: time.Second, finish: time.Second})
 		var last string
@@ -86,7 +86,7 @@ func TestRollbacksOfUnsentBranchesDoNotDisplaceUsefulCalls(t *testing.T) {
 func TestUnsentBranchDoesNotKeepItsKeyFromAWaiter(t *testing.T) {
 	for _, shards := range []uint32{1, 4} {
 		t.Run(fmt.Sprint(shards, " shards"), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				w := newWorld(t, shards)
 				w.register("stock", &service{workers: 8, maxInFlight: 16, work: time.Second, finish: time.Second})
 				for n := range 300 {
@@ -104,7 +104,7 @@ func TestUnsentBranchDoesNotKeepItsKeyFromAWaiter(t *testing.T) {
 }
 
 func TestBranchThatFailsAloneKeepsItsBackoff(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
 		stock := w.register("stock", &service{})
 		w.register("bank", &service{})
@@ -127,7 +127,7 @@ func TestBranchThatFailsAloneKeepsItsBackoff(t *testing.T) {
 }
 
 func TestPrepareThatMeetsARowLockIsRetriedSoonAfterItsRelease(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
 		stock := w.register("stock", &service{})
 		w.offer(submits(at("stock", "")), phase{2, 20})
@@ -140,7 +140,7 @@ func TestPrepareThatMeetsARowLockIsRetriedSoonAfterItsRelease(t *testing.T) {
 }
 
 func TestTransactionsDoNotStartTooLateForTheirSecondCall(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
 		w.register("bank", &service{})
 		w.register("stock", &service{workers: 8, maxInFlight: 16, work: 100 * ms, finish: 100 * ms})
@@ -153,7 +153,7 @@ func TestTransactionsDoNotStartTooLateForTheirSecondCall(t *testing.T) {
 func TestHotKeySkipsWaitersWithoutTimeToUseIt(t *testing.T) {
 	for _, shards := range []uint32{1, 4} {
 		t.Run(fmt.Sprint(shards, " shards"), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				w := newWorld(t, shards)
 				stock := w.register("stock", &service{work: 400 * ms, finish: 100 * ms})
 				// They all arrive before the queue's rate is known, and then expire five times as fast as it moves.
@@ -179,7 +179,7 @@ func TestHotKeySkipsWaitersWithoutTimeToUseIt(t *testing.T) {
 }
 
 func TestLoneWaiterWaitsForItsWholeTimeout(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
 		w.register("stock", &service{work: 2 * time.Second})
 		for range 6 {

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 // heldLookups records the size of each lookup, and finds every transaction once release is closed.
@@ -61,7 +63,7 @@ func (h *heldLookups) wantStarted(t *testing.T, want ...int) {
 
 func TestWaitingChecksShareALookupAndItsError(t *testing.T) {
 	for _, err := range []error{nil, errors.New("the connection was lost")} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			h := newHeldLookups(err)
 			h.start(t, 1)
 			h.wantStarted(t, 1)
@@ -75,7 +77,7 @@ func TestWaitingChecksShareALookupAndItsError(t *testing.T) {
 }
 
 func TestASlowLookupDoesNotHoldBackTheNext(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		h := newHeldLookups(nil)
 		h.start(t, 1)
 		h.start(t, 5)

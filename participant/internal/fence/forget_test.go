@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/test/bubble"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 )
 
@@ -59,7 +60,7 @@ func (r *rounds) after(d time.Duration) (from []string, last Watermark) {
 func TestRoundsFollowTheRetention(t *testing.T) {
 	roundsByRetention := map[time.Duration]int{10 * time.Second: 600, 200 * time.Second: 60, 10 * time.Minute: 20, 24 * time.Hour: 20}
 	for retention, want := range roundsByRetention {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			r := startRounds(t, "")
 			var below string
 			for range 6000 { // ten minutes
@@ -76,7 +77,7 @@ func TestRoundsFollowTheRetention(t *testing.T) {
 }
 
 func TestFailingRoundsKeepTheirProgressAndAreReported(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		halfway := idBefore(2 * time.Hour)
 		r := startRounds(t, halfway)
 		r.Observe(home, idBefore(time.Hour), "")
@@ -102,7 +103,7 @@ func TestFailingRoundsKeepTheirProgressAndAreReported(t *testing.T) {
 }
 
 func TestRoundGoesBackOnlyToABranchThatEndedLate(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		r := startRounds(t, "")
 		late := idBefore(time.Hour)
 		r.Observe(home, idBefore(time.Minute), "")
@@ -117,7 +118,7 @@ func TestRoundGoesBackOnlyToABranchThatEndedLate(t *testing.T) {
 
 // The old incarnation's watermark must not apply to the restored one's records.
 func TestRestoredClusterReplacesAHigherWatermark(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		r := startRounds(t, "")
 		old := Watermark{Below: idBefore(time.Minute), Token: "00000001-09"}
 		restored := Watermark{Below: idBefore(time.Hour), Token: "00000002-01"}

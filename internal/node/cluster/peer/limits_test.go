@@ -4,12 +4,13 @@ import (
 	"errors"
 	"os"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 func TestChannelWaitsWhileTheQueueIsFull(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		stalled := newStream(&conn{port: &Port{}}, true, false) // it has no writer
 		c, err := stalled.open(0)
 		must(t, err)

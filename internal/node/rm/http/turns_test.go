@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 // secureService starts an HTTPS service that votes yes, and a client with a single turn that trusts it.
@@ -122,7 +123,7 @@ func TestWaitingCallUsesAConnectionThatWasReleasedMeanwhile(t *testing.T) {
 }
 
 func TestBegunHandshakeGoesAheadOfNewConnections(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		turns := newTurns(1)
 		turns.computing <- struct{}{}
 		ctx, cancel := context.WithCancel(t.Context())

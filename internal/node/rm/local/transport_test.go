@@ -13,6 +13,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/rm/queue"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/test/bubble"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -116,7 +117,7 @@ func (*stuck) Prepare(ctx context.Context, _ *participant.Call) (participant.Vot
 
 // Stuck calls end at their timeout, or when the coordinator shuts down.
 func TestStuckCallsEndAtTimeoutOrShutdown(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		_, q, e := served(t, &stuck{})
 		if r := asked(q, e, rm.Prepare); r.Kind != rm.Indefinite || r.Undelivered || !r.TimedOut || rm.Cause(r.Reason) != rm.Slow || r.Took != time.Minute {
 			t.Errorf("result = %+v, want a timeout after a minute", r)

@@ -3,10 +3,10 @@ package queue
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 func act(phase rm.Phase) *rm.Call {
@@ -24,7 +24,7 @@ func withAction() rm.Endpoint {
 
 // Actions that hang hold up neither the prepared branches of their service nor the undo of others.
 func TestHangingActionsDoNotBlockFinishing(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g, e := newGate(), withAction()
 		q := newQueue(t, Config{}, g)
 		results := make(chan rm.Result, 1000)
@@ -55,7 +55,7 @@ func TestHangingActionsDoNotBlockFinishing(t *testing.T) {
 // The coordinator needs the response to every do. A decision, a long wait or a change of
 // address neither drops the call nor shortens its timeout.
 func TestActionCallIsNeverDropped(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g, e := newGate(), withAction()
 		e.MaxInFlight = 1
 		e.Actions["book"] = rm.Action{DoURL: "x/do", UndoURL: "x/undo", Timeout: time.Hour}
@@ -81,7 +81,7 @@ func TestActionCallIsNeverDropped(t *testing.T) {
 
 // A mail server that hangs does not keep its service from booking.
 func TestAHangingOutboxLetsOtherActionsThrough(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g, e := newGate(), withAction()
 		q := newQueue(t, Config{}, g)
 		results := make(chan rm.Result, 21)
@@ -107,7 +107,7 @@ func TestAHangingOutboxLetsOtherActionsThrough(t *testing.T) {
 // Messages that have timed out before leave slots for the others, wait behind them, and still get a turn.
 func TestHangingMessagesDoNotDelayOthers(t *testing.T) {
 	for _, slots := range []int{1, 2, 8} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			e := withAction()
 			e.MaxInFlight = slots
 			q := newQueue(t, Config{}, answering(func(ctx context.Context, c *rm.Call, _ *rm.Endpoint) rm.Result {

@@ -5,11 +5,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 // fleet is a transport whose instances respond as scripted. An instance without a script votes yes.
@@ -40,7 +40,7 @@ var (
 // withFleet runs a test against the instances a, b and c. prepare returns a call's result and the instances
 // that it was sent to. The number selects the transaction.
 func withFleet(t *testing.T, exclusive bool, test func(*testing.T, *fleet, *Queue, func(int, rm.Call) (rm.Result, string))) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		f := &fleet{results: map[string]rm.Result{}}
 		q := New(Config{}, f)
 		defer q.Close()
@@ -159,7 +159,7 @@ func TestExclusiveServiceUsesOneInstance(t *testing.T) {
 
 // An agent that cannot reach its broker still responds to a listing.
 func TestListingOfAnActionServiceLeavesItsHealthAlone(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		q := New(Config{}, &fleet{results: map[string]rm.Result{"do": {Unavailable: true}}})
 		defer q.Close()
 		actions := map[string]rm.Action{"send": {DoURL: "do", Timeout: time.Second}}

@@ -2,10 +2,10 @@ package queue
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 var outage = rm.Outage("not connected")
@@ -44,7 +44,7 @@ func TestStandbyTakesOverFromAnUnavailableInstance(t *testing.T) {
 }
 
 func TestValidationDoesNotEndAnOutage(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		f := &fleet{results: map[string]rm.Result{"do": outage, "validate": {Kind: rm.Executed}}}
 		q, e := newQueue(t, Config{}, f), rm.Endpoint{MaxInFlight: 4, Exclusive: true}
 		e.Instances = []rm.Instance{{Name: "a", Endpoint: rm.Endpoint{Actions: map[string]rm.Action{"": {DoURL: "do", ValidateURL: "validate"}}}}}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 // stingyLender lends no turn, and counts the calls that were charged.
@@ -42,7 +43,7 @@ func TestWhichCallsWaitForATurnAndWhichAreCharged(t *testing.T) {
 		"status": {call(rm.Status), false, 1}, "check": {check, false, 1}, "doubtful commit": {doubtful, false, 2},
 		"listing": {call(rm.List), false, 0}, "probe": {rm.Probe("", true), false, 0},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			q := newQueue(t, Config{}, answering(func(_ context.Context, c *rm.Call, _ *rm.Endpoint) rm.Result {
 				if c == doubtful {
 					return rm.Result{Responded: true, Unclear: true}
@@ -78,7 +79,7 @@ func (l *ownLender) Lend(_ string, ask flow.Ask) (flow.Loan, error) {
 }
 
 func TestOrderOfTurns(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		sent := make(chan string, 16)
 		q := newQueue(t, Config{}, answering(func(_ context.Context, c *rm.Call, _ *rm.Endpoint) rm.Result {
 			sent <- c.Token

@@ -11,6 +11,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 // trio is a service with the instances a, b and c, whose URLs are their names.
@@ -34,7 +35,7 @@ type fault struct {
 var frozen = fault{delay: time.Hour}
 
 func withTrio(t *testing.T, inside string, test func(*trio)) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		s := &trio{T: t, faults: map[string]fault{}, end: rm.Endpoint{MaxInFlight: 64, PrepareTimeout: time.Minute}}
 		for _, name := range []string{"a", "b", "c"} {
 			s.end.Instances = append(s.end.Instances, rm.Instance{Name: name, Endpoint: rm.Endpoint{

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 // gate is a transport that blocks all calls until it is opened.
@@ -54,7 +55,7 @@ func newGate() *gate {
 
 // A hanging service with a full queue does not delay other services.
 func TestHangingServiceDoesNotDelayOthers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g := newGate()
 		hanging := at("hanging")
 		hanging.MaxInFlight = 8
@@ -85,7 +86,7 @@ func TestHangingServiceDoesNotDelayOthers(t *testing.T) {
 }
 
 func TestInFlightLimitReservesSlotsForCommits(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g, e := newGate(), at("x")
 		e.MaxInFlight = 8
 		q := newQueue(t, Config{}, g)
@@ -123,7 +124,7 @@ func TestInFlightLimitReservesSlotsForCommits(t *testing.T) {
 
 // Waiting commits go before waiting prepares, whatever the order they came in.
 func TestQueuedCommitsPrecedeQueuedPrepares(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g, e := newGate(), at("x")
 		e.MaxInFlight = 1 // too few slots for a reserve, so only priority applies
 		q := newQueue(t, Config{}, g)
@@ -154,7 +155,7 @@ func TestQueuedCommitsPrecedeQueuedPrepares(t *testing.T) {
 }
 
 func TestFullQueueRejectsWithoutSending(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g, e := newGate(), at("x")
 		e.MaxInFlight = 4
 		q := newQueue(t, Config{MaxWaitingPrepares: 5, MaxWaitingFinishes: 7}, g)
@@ -186,7 +187,7 @@ func TestFullQueueRejectsWithoutSending(t *testing.T) {
 }
 
 func TestPrepareThatWaitedTooLongIsNotSent(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g, e := newGate(), at("x")
 		e.MaxInFlight, e.PrepareTimeout = 1, time.Second
 		q := newQueue(t, Config{}, g)
@@ -210,7 +211,7 @@ func TestPrepareThatWaitedTooLongIsNotSent(t *testing.T) {
 
 // Queued calls use a raised limit immediately.
 func TestRaisedLimitStartsWaitingCalls(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g, e := newGate(), at("x")
 		e.MaxInFlight = 1
 		q := newQueue(t, Config{}, g)
@@ -231,7 +232,7 @@ func TestRaisedLimitStartsWaitingCalls(t *testing.T) {
 }
 
 func TestCloseEndsEverythingOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g, e := newGate(), at("x")
 		e.MaxInFlight = 4
 		q := New(Config{}, g)
@@ -261,7 +262,7 @@ func TestCloseEndsEverythingOnce(t *testing.T) {
 
 // A callback can call the same service again without deadlocking.
 func TestCallbackMayCallAgain(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		e := at("x")
 		e.MaxInFlight = 1
 		q := newQueue(t, Config{}, willing())
@@ -285,7 +286,7 @@ func TestCallbackMayCallAgain(t *testing.T) {
 
 // Services that come and go leave nothing behind.
 func TestIdleServicesAreForgotten(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		q := newQueue(t, Config{}, willing())
 		for i := range 500 {
 			c := call(rm.Prepare)
@@ -310,7 +311,7 @@ func checkForgotten(t *testing.T, q *Queue) {
 // When a service changes its address, queued calls go to the new one immediately, and calls
 // hanging at the old one are abandoned after a grace period.
 func TestMovedServiceIsCalledAtNewAddress(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g, e := newGate(), at("old")
 		e.MaxInFlight, e.Version = 2, 1
 		q := newQueue(t, Config{}, only("old", g), only("new", willing()))
@@ -348,7 +349,7 @@ func TestMovedServiceIsCalledAtNewAddress(t *testing.T) {
 func TestPrepareOfDecidedTransactionFreesItsSlot(t *testing.T) {
 	for _, phase := range []rm.Phase{rm.Prepare, rm.Execute} {
 		t.Run(phase.String(), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { overtaken(t, phase) })
+			bubble.Test(t, func(t *testing.T) { overtaken(t, phase) })
 		})
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 const blockedBranch = 100 // calls for this branch and higher ones fail after blockedFor
@@ -51,7 +52,7 @@ func TestBlockedRetriesLeaveRoomForFirstAttempts(t *testing.T) {
 	for _, phases := range [][2]rm.Phase{{rm.Prepare, rm.Rollback}, {rm.Execute, rm.Commit}, {rm.Do, rm.Undo}} {
 		for name, retry := range map[string]rm.Call{"failed": {Failures: 1}, "timed out": {Failures: 1, Timeouts: 1}, "inherited": {Inherited: true}} {
 			t.Run(fmt.Sprint(phases, " ", name), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
+				bubble.Test(t, func(t *testing.T) {
 					q, blocked := withBlockedBranches(t)
 					e := withSlots(128)
 					for _, retry.Phase = range phases {
@@ -85,7 +86,7 @@ func TestRetriesAndFirstAttemptsShareFewSlots(t *testing.T) {
 			{rm.Call{Phase: rm.Prepare}, rm.Call{Phase: rm.Prepare, Failures: 1}},
 			{rm.Call{Phase: rm.Prepare}, rm.Call{Phase: rm.Commit, Failures: 1}},
 		} {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				q, _ := withBlockedBranches(t)
 				flood(q, withSlots(slots), c.flood)
 				other, began := call(c.other.Phase), time.Now()
@@ -99,7 +100,7 @@ func TestRetriesAndFirstAttemptsShareFewSlots(t *testing.T) {
 }
 
 func TestShareOfRetriesFollowsTheirSuccess(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var inFlight atomic.Int32
 		var failing atomic.Bool
 		q := newQueue(t, Config{}, answering(func(_ context.Context, c *rm.Call, _ *rm.Endpoint) rm.Result {
@@ -126,7 +127,7 @@ func TestShareOfRetriesFollowsTheirSuccess(t *testing.T) {
 
 func TestFreshRetryOvertakesBlockedOnes(t *testing.T) {
 	for _, blocked := range []rm.Call{{Phase: rm.Rollback, Failures: 5}, {Phase: rm.Rollback, Inherited: true}} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			q, _ := withBlockedBranches(t)
 			flood(q, withSlots(128), blocked)
 			commit, began := call(rm.Commit), time.Now()
@@ -140,7 +141,7 @@ func TestFreshRetryOvertakesBlockedOnes(t *testing.T) {
 
 func TestCallsThatTimedOutDoNotDelayOtherRetries(t *testing.T) {
 	for _, phases := range [][2]rm.Phase{{rm.Rollback, rm.Commit}, {rm.Prepare, rm.Prepare}, {rm.Undo, rm.Undo}, {rm.Do, rm.Do}} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			q, _ := withBlockedBranches(t)
 			flood(q, withSlots(64), rm.Call{Phase: phases[0], Failures: 1, Timeouts: 1})
 			retry, began := call(phases[1]), time.Now()

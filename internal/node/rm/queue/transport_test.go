@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 // reaching is a transport that reaches some services only.
@@ -28,7 +28,7 @@ func (o reaching) Ask(a *Attempt, c *rm.Call, e *rm.Endpoint) (rm.Result, bool) 
 
 // Each call uses the first transport that reaches its service.
 func TestCallUsesFirstTransportThatReachesTheService(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		naming := func(name string) Transport {
 			return answering(func(context.Context, *rm.Call, *rm.Endpoint) rm.Result { return rm.Result{Kind: rm.No, Reason: name} })
 		}
@@ -74,7 +74,7 @@ func TestStatusCallResolvesAnInconclusiveResponse(t *testing.T) {
 		{rm.Rollback, true, rm.Result{Kind: rm.Done, Unknown: true}, "-", "contradicts unknown", 0},
 	} {
 		t.Run(fmt.Sprintf("%s/%s/%s/%s", c.phase, c.answer.Kind, c.status, c.want), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				e, asks := at("x"), 0
 				e.PrepareTimeout, e.FinishTimeout = time.Second, time.Second
 				if c.status == "-" {
@@ -114,7 +114,7 @@ func TestStatusCallResolvesAnInconclusiveResponse(t *testing.T) {
 
 // An attempt ends at its timeout. Abandoning it can shorten the deadline but never extends it.
 func TestAttemptEndsNoLaterThanItsTimeout(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		begun := time.Now()
 		var a Attempt
 		wait := func(timeout time.Duration, meanwhile func()) time.Duration {

@@ -4,11 +4,11 @@ import (
 	"maps"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 // regions is a fleet in which some instances take a while. The instances c and d are in the node's zone.
@@ -26,7 +26,7 @@ func (f *regions) Ask(a *Attempt, c *rm.Call, e *rm.Endpoint) (rm.Result, bool) 
 }
 
 func inRegions(t *testing.T, nodeZone string, test func(*testing.T, *regions)) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		f := &regions{fleet: fleet{results: map[string]rm.Result{}}, end: rm.Endpoint{MaxInFlight: 64, PrepareTimeout: time.Minute}}
 		f.q = New(Config{Zone: nodeZone}, f)
 		defer f.q.Close()

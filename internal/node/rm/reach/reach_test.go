@@ -8,7 +8,6 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
@@ -16,6 +15,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/rm/queue"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/bubble"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -71,7 +71,7 @@ func TestProbeReportsTheBestInstance(t *testing.T) {
 		{"an unknown action", split, "other", ""},
 		{"an unknown service", nil, "", ""},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			n := &network{}
 			m := NewMonitor(n, func(url string) bool { return url == "http://here" })
 			got, err := m.Probe(t.Context(), c.endpoint, c.action)
@@ -105,7 +105,7 @@ func TestSilentTargetsTakeTurnsBusiestFirst(t *testing.T) {
 }
 
 func TestResponseEndsASilence(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		m, began := NewMonitor(nil, nil), time.Now()
 		silent, busy := wire.Target{Service: "silent"}, wire.Target{Service: "busy"}
 		m.record(silent, false)
