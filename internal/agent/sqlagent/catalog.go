@@ -158,7 +158,7 @@ func loadCatalog(s *Sessions, env *agent.Environment, dialect Dialect, check Che
 			Help: "0 while the operations file has an error and the agent keeps its previous contents, otherwise 1.",
 		}),
 	}
-	c.mover = &holdMover{service: c.service, log: c.log, planned: make(chan struct{}, 1)}
+	c.mover = &holdMover{service: c.service, log: c.log, minPause: s.ExpiryInterval, planned: make(chan struct{}, 1)}
 	c.valid.Set(1)
 	file, err := s.readFile(dialect)
 	if err != nil {

@@ -190,7 +190,7 @@ func (e *Expiry) countIfDue(ctx context.Context) error {
 
 // afterPause returns when to repeat periodic work. The pause grows with took, the duration of the last run.
 func afterPause(least, took time.Duration) time.Time {
-	return time.Now().Add(min(max(least, countPause*took), dormantInterval))
+	return time.Now().Add(max(least, min(countPause*took, dormantInterval)))
 }
 
 // countHolds sets the gauges, and has the coordinator read the overdue holds if they have changed.

@@ -25,6 +25,7 @@ import (
 type holdMover struct {
 	service   string
 	log       *slog.Logger
+	minPause  time.Duration // between two plans of the same input; only tests set it
 	misplaced atomic.Pointer[[]misplacedHolds]
 	planned   chan struct{} // wakes run
 
@@ -134,7 +135,7 @@ func (m *holdMover) plan(ctx context.Context, d deriver, in change.File) {
 		}
 	}
 	m.misplaced.Store(&misplaced)
-	m.nextPlan = afterPause(0, time.Since(began))
+	m.nextPlan = afterPause(m.minPause, time.Since(began))
 }
 
 // planGroup sets the fields move and stranded.

@@ -28,7 +28,7 @@ type Sessions struct {
 
 	AllowRecreatedTables bool `group:"database" help:"Keep serving branches after Assent's tables were dropped and created again. Only for tests, or to start over after the table of holds was lost: a restore that is still loading looks the same."`
 
-	ExpiryInterval time.Duration `kong:"-" json:"-"` // for tests; 0 is the default
+	ExpiryInterval time.Duration `kong:"-" json:"-"` // for tests: paces all periodic reads of the holds; 0 is the default
 }
 
 // minOpenIdle is long enough for the gap between consecutive calls of one transaction.

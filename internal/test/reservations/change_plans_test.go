@@ -29,7 +29,7 @@ func TestChangesReadNoWholeTableOnPostgres(t *testing.T) {
 			d := &database{t, "postgres", server.DSN(form), db}
 			d.withShop()
 			d.exec("CREATE TABLE card (n serial PRIMARY KEY, code int NOT NULL UNIQUE)")
-			// The expiry would read all holds to count them.
+			// The expiry and the search for migrated holds would read all holds.
 			noExpiry := func(s *agent.Settings) { s.Database.(*postgres.Settings).ExpiryInterval = time.Hour }
 			in := d.startAdjusted(file, noExpiry)
 			if form == "pasted" {
