@@ -228,17 +228,18 @@ func outage(t *testing.T, q *Queue) {
 	if err := a.Attempt(t.Context(), op); !errors.Is(participant.Diagnose(err), participant.ErrUnavailable) {
 		t.Errorf("publishing during the outage: got %v, want an error that moves calls to another agent", err)
 	}
-	if err := a.ping(t.Context()); !errors.Is(participant.Diagnose(err), participant.ErrUnavailable) {
-		t.Errorf("a ping during the outage: got %v, want an outage", err)
-	}
-	Must(t, Unavailable(a.Check(t.Context(), missing)))
-	Must(t, Refused(a.Check(t.Context(), NewOperation(`{`+q.To+`,"value":0,"headers":{"Assent-Token":"1"}}`)), "reserved"))
+	// A broker's library may reject a message before it tells the agent that the connection is lost.
 	Eventually(t, func() error {
 		if a.Metric(t, gauge) != 0 {
 			return fmt.Errorf("%s is not 0", gauge)
 		}
 		return nil
 	})
+	if err := a.ping(t.Context()); !errors.Is(participant.Diagnose(err), participant.ErrUnavailable) {
+		t.Errorf("a ping during the outage: got %v, want an outage", err)
+	}
+	Must(t, Unavailable(a.Check(t.Context(), missing)))
+	Must(t, Refused(a.Check(t.Context(), NewOperation(`{`+q.To+`,"value":0,"headers":{"Assent-Token":"1"}}`)), "reserved"))
 	if _, err := Open(t, q.Settings(proxy.Address)); !IsUnreachable(err) {
 		t.Errorf("starting during the outage: got %v, want an UnreachableError", err)
 	}
