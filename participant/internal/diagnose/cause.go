@@ -22,6 +22,9 @@ import (
 
 // Cause implements participant.Diagnose. misuses are further errors whose text is safe to show.
 func Cause(err error, misuses ...error) error {
+	if err == nil {
+		return nil
+	}
 	if marked, ok := errors.AsType[*protocol.KnownError](err); ok {
 		return marked
 	}
@@ -36,9 +39,9 @@ func Cause(err error, misuses ...error) error {
 	case errors.Is(err, protocol.ErrOverloaded), errors.Is(err, protocol.ErrStale), errors.Is(err, protocol.ErrCluster),
 		errors.Is(err, protocol.ErrIdentity):
 		return nil // these have their own responses
-	case err != nil && lacksTable(err, assentTable):
+	case lacksTable(err, assentTable):
 		return protocol.Known(errTablesMissing)
-	case err != nil && lacksTable(err, marksTable):
+	case lacksTable(err, marksTable):
 		return protocol.Known(localcommit.ErrMarksMissing)
 	}
 	for _, misuse := range misuses {
