@@ -6,7 +6,6 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 )
 
@@ -105,7 +104,7 @@ func (c *Client) ReserveFirst(ctx context.Context, s Submission, work LocalWork)
 	}
 	call := &firstCall{work: work, localCall: localCall{
 		c: c, submission: s, added: &additions{reservedFirst: true},
-		orderLater: slices.ContainsFunc(s.Operations, func(op Operation) bool { return op.Order != "" }),
+		orderLater: s.hasOrderKey(),
 		local:      LocalTx{Service: work.Service, Locks: work.Locks, IdleTimeout: work.IdleTimeout},
 	}}
 	untilCommit, cancel := context.WithCancel(ctx) // database/sql rolls back when the context of BeginTx ends

@@ -1,13 +1,10 @@
 package assent
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net/http"
-	"sync"
 	"time"
 )
 
@@ -16,19 +13,6 @@ import (
 // after the function, while the local transaction holds its rows:
 //
 //	submit with order_later --> the function --> the order request --> the mark --> COMMIT
-
-const unorderedWarning = "assent: the cluster is too old to order the messages of ReserveFirst, so they may not be in commit order; " +
-	"upgrade every node, or use Commit"
-
-// unorderedReport logs, only once, that the cluster cannot order the messages of ReserveFirst.
-type unorderedReport struct {
-	once sync.Once
-	log  *slog.Logger // nil means the default logger
-}
-
-func (u *unorderedReport) warn() {
-	u.once.Do(func() { cmp.Or(u.log, slog.Default()).Warn(unorderedWarning) })
-}
 
 // order requests the place of the call's messages. The call may run its mark only if order succeeds.
 func (l *firstCall) order(ctx context.Context) error {

@@ -199,6 +199,7 @@ func (s *system) run(t *testing.T) {
 	t.Run("reserving first follows the scenarios of all SDKs", s.reserveFirstScenarios)
 	t.Run("reserving first cancels at once after any failure", s.failedWork)
 	t.Run("reserving first commits one of two calls with the same id", s.sameIDTwice)
+	t.Run("a call that continues another reports its stale place in the order", s.inheritedOrder)
 	t.Run("reserving first frees its connection before the commit request", s.connectionReturns)
 	t.Run("reserving first gives up when the timeouts do", s.lateWork)
 	t.Run("a function that hangs loses its transaction", s.hungWork)
