@@ -116,6 +116,9 @@ func (a *Agent) Resource() participant.Resource { return a.resource }
 // Registered reports whether the coordinator has accepted a registration of this agent.
 func (a *Agent) Registered() bool { return a.registered.Load() }
 
+// getsCalls reports whether the coordinator has stored a registration of this agent, if only for the rest of a drain.
+func (a *Agent) getsCalls() bool { return a.registered.Load() || a.adopted.Load() }
+
 // Run registers the agent, maintains its registration and sweeps for orphans until ctx is done. It then deregisters
 // the agent, so keep serving until it returns. It returns early if the coordinator rejects the registration permanently.
 func (a *Agent) Run(ctx context.Context) error {

@@ -34,7 +34,7 @@ func (a *Agent) OperationsPending(ctx context.Context) (bool, error) {
 // uses such an operation holds the locks that this agent has declared for the operation. An earlier version
 // of the coordinator reports none.
 func (a *Agent) UnchangedOperations(ctx context.Context) ([]string, error) {
-	if !a.registered.Load() && !a.adopted.Load() { // the coordinator would compare only the declarations of other processes
+	if !a.getsCalls() { // the coordinator would compare only the declarations of other processes
 		return nil, nil
 	}
 	status, err := a.operationsStatus(ctx)

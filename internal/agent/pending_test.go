@@ -45,3 +45,17 @@ func TestDrainDoesNotHideAPendingChange(t *testing.T) {
 		t.Errorf("got %q, %v, want credit", got, err)
 	}
 }
+
+// The node's startup probe and its findings must not blame an agent that serves the open transactions of a drain.
+func TestAdoptedAgentHasStarted(t *testing.T) {
+	a := agentThatReads(t, `{"state":"draining"}`)
+	v := NewSupervisor(a.settings)
+	v.beginOutage()
+	v.setServer(&Server{Agent: a})
+	for _, adopted := range []bool{false, true} {
+		a.adopted.Store(adopted)
+		if _, down := v.Outage(); down == adopted || v.Started() != adopted {
+			t.Errorf("adopted = %t, but down = %t and started = %t", adopted, down, v.Started())
+		}
+	}
+}

@@ -46,7 +46,7 @@ type Outage struct {
 func (v *Supervisor) Outage() (outage Outage, down bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	down = !v.since.IsZero() && (v.server == nil || !v.server.registered.Load())
+	down = !v.since.IsZero() && (v.server == nil || !v.server.getsCalls())
 	return Outage{Service: v.settings.Service, Since: v.since, Error: v.lastError}, down
 }
 
@@ -56,7 +56,7 @@ func (v *Supervisor) Outage() (outage Outage, down bool) {
 func (v *Supervisor) Started() bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.server == nil || !v.server.registered.Load() {
+	if v.server == nil || !v.server.getsCalls() {
 		return false
 	}
 	if file, has := v.server.backend.(interface{ OperationsAccepted() bool }); !has || file.OperationsAccepted() {
@@ -121,7 +121,7 @@ func (v *Supervisor) runOnce(ctx context.Context, p Process, attach func(*Server
 	v.setServer(a)
 	defer v.setServer(nil)
 	began := time.Now()
-	if err = a.Run(ctx); !a.registered.Load() {
+	if err = a.Run(ctx); !a.getsCalls() {
 		return 0, err
 	}
 	return time.Since(began), err
