@@ -21,12 +21,12 @@ const orderHeadTimeout = time.Second
 // transaction at the head of that queue. Errors are ignored, because t must stay readable while the queue's shard is
 // unavailable or is led by an older version.
 func (c *Cluster) addQueueHeads(ctx context.Context, t *wire.Transaction) {
-	ctx, cancel := sideLookup(ctx, orderHeadTimeout)
+	ctx, cancel := context.WithTimeout(ctx, orderHeadTimeout)
 	defer cancel()
 	for i := range t.Branches {
 		if b := &t.Branches[i]; b.Queued {
 			key := b.Service + "/" + b.Order
-			if head, err := orderHeadCall.at(ctx, c, txn.OrderShard(key, c.Shards()), key); err == nil && head != t.ID {
+			if head, err := orderHeadCall.aside(ctx, c, txn.OrderShard(key, c.Shards()), key); err == nil && head != t.ID {
 				b.QueuedBehind = head
 			}
 		}
