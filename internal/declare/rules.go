@@ -120,13 +120,30 @@ func impliedLocks(versions []*Set, members Payload, ambiguous bool) (locks []wir
 	return locks
 }
 
+// nameOf returns the name of the action or operation of a payload that Derive has accepted, and the payload's members.
+func nameOf(action string, payload []byte) (name string, members Payload) {
+	members, _ = Fields(payload) // Derive has rejected repeated names
+	if action != "" {
+		return action, members
+	}
+	name, _ = members.Op()
+	return name, members
+}
+
+// Agrees reports whether every version declares a payload's operation or action as s does. A transaction then holds the
+// locks that s requires, whenever it began.
+func (r *Rules) Agrees(s *Set, action string, payload []byte) bool {
+	name, _ := nameOf(action, payload)
+	own := s.group(action != "")[name]
+	return own != nil && !slices.ContainsFunc(slices.Concat(r.Current, r.Retired), func(o *Set) bool {
+		d := o.group(action != "")[name]
+		return d == nil || !own.equal(d)
+	})
+}
+
 // Accepts reports whether an instance with the declarations s can run a payload that Derive has accepted.
 func (r *Rules) Accepts(s *Set, action string, payload []byte) bool {
-	members, _ := Fields(payload) // Derive has rejected repeated names
-	name := action
-	if action == "" {
-		name, _ = members.Op()
-	}
+	name, members := nameOf(action, payload)
 	if d := s.group(action != "")[name]; d != nil {
 		_, err := d.appendLocks(nil, members, action != "", allParams)
 		return err == nil
@@ -137,11 +154,7 @@ func (r *Rules) Accepts(s *Set, action string, payload []byte) bool {
 // Knows reports whether s has every parameter that the payload gives and that any current version declares. It is
 // also true if s does not declare the operation or action at all.
 func (r *Rules) Knows(s *Set, action string, payload []byte) bool {
-	members, _ := Fields(payload) // Derive has rejected repeated names
-	name := action
-	if action == "" {
-		name, _ = members.Op()
-	}
+	name, members := nameOf(action, payload)
 	own := s.group(action != "")[name]
 	unknown := func(p param) bool { return members[p.name] != nil && own.source.Params[p.name] == "" }
 	return own == nil || !slices.ContainsFunc(r.Current, func(o *Set) bool {
