@@ -1,6 +1,8 @@
 package driver_test
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -85,6 +87,10 @@ func TestFailedJoinAbortsWhateverTheRegistrySays(t *testing.T) {
 			wantCode(t, err, why)
 			if got, err := join(tx.ID, "own/stock/abort"); err != nil || got.Abort == nil || len(got.Branches) > 0 {
 				t.Errorf("the aborting step got %+v, %v; want an abort without the owner's branches", got, err)
+			}
+			cause := fmt.Sprintf("failed to join the transaction: %s for %q", why, service)
+			if got, err := s.driver.Rollback(owner, tx.ID); err != nil || got.Abort == nil || !strings.HasSuffix(got.Abort.Message, cause) {
+				t.Errorf("the owner got %+v, %v; want the cause %s", got.Abort, err, cause)
 			}
 			if got, err := s.driver.Commit(owner, tx.ID, wire.WaitCompleted); err != nil || got.State != wire.TxnAborted {
 				t.Errorf("the owner's commit got %s, %v", got.State, err)

@@ -2,6 +2,7 @@ package driver
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -20,7 +21,9 @@ func abortsJoin(s *wire.Step) bool {
 // abortFailedJoin rolls a transaction back if the registry has rejected such a step, as it does for a draining service.
 // The owner could otherwise commit without the called service's work. The rejection stands if the transaction accepts
 // no own branch anyway, so the caller can abort only what it could have joined.
-func (d *Driver) abortFailedJoin(ctx context.Context, id txnid.ID, rejection *reason.Error) (wire.Transaction, *reason.Error) {
+func (d *Driver) abortFailedJoin(
+	ctx context.Context, id txnid.ID, service string, rejection *reason.Error,
+) (wire.Transaction, *reason.Error) {
 	ctx = wire.WithCaller(ctx, wire.Caller{})
 	t, err := d.get(ctx, id, false)
 	if err != nil {
@@ -30,8 +33,6 @@ func (d *Driver) abortFailedJoin(ctx context.Context, id txnid.ID, rejection *re
 	if !t.Interactive || t.State != wire.TxnActive || hasCheck {
 		return wire.Transaction{}, rejection
 	}
-	if t, err = d.Rollback(ctx, t.ID); err != nil {
-		return wire.Transaction{}, asReason(err)
-	}
-	return t, nil
+	cause := fmt.Sprintf("a called service failed to join the transaction: %s for %.64q", rejection.Code, service)
+	return d.sendRollback(ctx, id, cause)
 }

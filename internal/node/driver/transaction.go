@@ -55,13 +55,18 @@ func (d *Driver) Rollback(ctx context.Context, id string) (wire.Transaction, err
 	if check != nil && check.Ruling == localcommit.MustWait && len(check.Silent) > 0 {
 		return wire.Transaction{}, markUnchecked(tid, check.Silent[0])
 	}
-	token := shard.Token(d.tokens.Add(1))
-	rep := d.home(tid).do(ctx, token, &shard.Rollback{Token: token, ID: tid}, &shard.Cancel{ID: tid})
-	t, refused := d.orArchived(ctx, tid, withData(rep.View, false), rep.Err, archivedRollback)
+	t, refused := d.sendRollback(ctx, tid, "")
 	if refused != nil && refused.Code == reason.IDExpired {
 		refused = d.explainExpiry(ctx, tid, refused, check)
 	}
 	return t, asError(refused)
+}
+
+// sendRollback sends a rollback to the transaction's home shard, and waits for the decision. cause may be empty.
+func (d *Driver) sendRollback(ctx context.Context, id txnid.ID, cause string) (wire.Transaction, *reason.Error) {
+	token := shard.Token(d.tokens.Add(1))
+	rep := d.home(id).do(ctx, token, &shard.Rollback{Token: token, ID: id, Cause: cause}, &shard.Cancel{ID: id})
+	return d.orArchived(ctx, id, withData(rep.View, false), rep.Err, archivedRollback)
 }
 
 var postedWork = map[string]shard.PostedWork{"run": shard.RunPosted, "drop": shard.DropPosted}
