@@ -10,8 +10,8 @@ import (
 const unorderedWarning = "assent: the cluster is too old to order the messages of ReserveFirst, so they may not be in commit order; " +
 	"upgrade every node, or use Commit"
 
-const inheritedOrderWarning = "assent: the transaction was already under way; if an earlier call with this ID has died, the messages keep " +
-	"that call's place, and may not be in commit order; repeat a call with an IdempotencyKey instead of an ID"
+const inheritedOrderWarning = "assent: the transaction was already under way; if an earlier call with this ID has died, the messages " +
+	"keep that call's place, and may not be in commit order; repeat a call with an IdempotencyKey instead of an ID"
 
 // unorderedReport logs that the messages of a local commit may not be in commit order.
 type unorderedReport struct {
