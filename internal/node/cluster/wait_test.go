@@ -38,8 +38,10 @@ func (w *world) stuckAt(at *machine, name, phase string) {
 }
 
 // Each request waits for a service until its deadline. The leader then responds with the state that it has reached.
+//
+// The test is not parallel. Under the race detector, other clusters in this process can delay every response by more
+// than the leader's margin.
 func TestFollowerRespondsAsTheLeaderWhenAWaitEnds(t *testing.T) {
-	t.Parallel()
 	w := newWorld(t, 1)
 	w.found("n1", "n2", "n3")
 	for _, phase := range []string{"prepare", "commit", "execute"} {
