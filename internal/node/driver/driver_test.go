@@ -43,7 +43,7 @@ type system struct {
 
 	keepsHistory, refills bool
 
-	holdRegistry chan struct{} // if not nil, shard 0 applies nothing until it is closed
+	beforeApply func() // if not nil, shard 0 calls it before each batch of entries
 
 	logger  *slog.Logger
 	metrics *driver.Metrics
@@ -92,8 +92,8 @@ func (s *system) launch() {
 	for i := range s.shards {
 		machines = append(machines, s.driver.Machine(i))
 	}
-	if s.holdRegistry != nil {
-		machines[0] = heldMachine{machines[0], s.holdRegistry}
+	if s.beforeApply != nil {
+		machines[0] = heldMachine{machines[0], s.beforeApply}
 	}
 	log, err := replog.Open(replog.Config{
 		Dir: s.dir, NodeID: "n1", Machines: machines,

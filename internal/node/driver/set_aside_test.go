@@ -94,19 +94,20 @@ func TestVerdictDuringTheReplayKeepsLevelsAndSnapshot(t *testing.T) {
 
 type heldMachine struct {
 	replog.Machine
-	until <-chan struct{}
+	wait func()
 }
 
 func (m heldMachine) Apply(entries []replog.Entry) error {
-	<-m.until
+	m.wait()
 	return m.Machine.Apply(entries)
 }
 
 // restartWithRegistryHeld returns once Raft has elected the node in shard 1, and that shard has replayed its log.
 func (s *system) restartWithRegistryHeld() (release func()) {
 	s.close()
-	s.holdRegistry = make(chan struct{})
-	release = sync.OnceFunc(func() { close(s.holdRegistry) })
+	held := make(chan struct{})
+	s.beforeApply = func() { <-held }
+	release = sync.OnceFunc(func() { close(held) })
 	s.t.Cleanup(release)
 	s.launch()
 	s.eventually("shard 1 replays its log", func() bool { return s.driver.LevelOf(1) >= oldLevel })
