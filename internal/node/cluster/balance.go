@@ -317,7 +317,10 @@ func (c *Cluster) TransferShard(ctx context.Context, shard uint32, to string) (w
 func (c *Cluster) transfer(ctx context.Context, r *running, shard uint32, to string) error {
 	before := c.leader(shard)
 	if to != "" && before == to {
-		return nil
+		if c.confirmsLeadership(ctx, shard, to) {
+			return nil
+		}
+		before = ""
 	}
 	_, term := c.reportedLeaderAndTerm(shard)
 	term = max(term, r.driver.Shard(shard).Term)
@@ -350,6 +353,16 @@ func (c *Cluster) transfer(ctx context.Context, r *running, shard uint32, to str
 			return nil
 		}
 	}
+}
+
+// confirmsLeadership asks a member whether it still leads a shard. This node's own view may predate the member's crash
+// or restart. The request is a transfer to the member itself, which only a leader accepts, and which changes nothing.
+func (c *Cluster) confirmsLeadership(ctx context.Context, shard uint32, member string) bool {
+	if member == c.self.Member {
+		return c.running.Load().driver.Shard(shard).Leading
+	}
+	_, err := changeCall.forward(ctx, c, member, shard, change{shard, "transfer", member})
+	return err == nil
 }
 
 // transferWait is how long TransferShard waits to learn of the new leader.

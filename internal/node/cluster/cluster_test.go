@@ -594,6 +594,22 @@ func TestTransferToDeadNodeIsRejected(t *testing.T) {
 	w.submit(leader, transfer(driver.NewID().String(), 1, 2, 1))
 }
 
+// For a while after a leader has stopped, its peers' statuses still say that it leads.
+func TestTransferToALeaderThatHasJustStoppedIsRejected(t *testing.T) {
+	w := newWorld(t, 1)
+	w.found("n1", "n2", "n3")
+	leader := w.leader(0)
+	asked := w.other(leader)
+	request := func(ctx context.Context) (wire.Cluster, error) { return asked.TransferShard(ctx, 0, leader.name) }
+	if _, err := repeated(t, request); err != nil {
+		t.Fatalf("a transfer to the running leader: %v", err)
+	}
+	leader.Port.Close() // a full stop would give the peers time to notice
+	if _, err := request(t.Context()); err == nil {
+		t.Error("a transfer to the stopped leader was accepted")
+	}
+}
+
 // A node without a quorum names the last leader that it knew.
 func TestNodeWithoutQuorumNamesTheLastLeader(t *testing.T) {
 	w := newWorld(t, 1)

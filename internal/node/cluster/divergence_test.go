@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 
@@ -55,10 +56,25 @@ func (w *world) diverge(leader, follower *machine) {
 	}
 }
 
+// awaitSetAside waits until each peer reports the divergence, and has the faulty node's own status. The gauge alone is
+// not enough, because gossip can raise it before a peer knows which replica is set aside.
+func (w *world) awaitSetAside(faulty *machine, peers ...*machine) {
+	w.t.Helper()
+	canceled, cancel := context.WithCancel(w.t.Context())
+	cancel() // so that Vitals cannot call the faulty node, and reports its last status
+	isKnown := func(v wire.Vitals) bool { return v.Name == faulty.name && !v.Answered && len(v.Shards) > 0 && v.Shards[0].SetAside }
+	for _, m := range peers {
+		w.await(m.name+" reports the divergence", func() bool {
+			vitals, err := m.Vitals(canceled)
+			return err == nil && slices.ContainsFunc(vitals, isKnown) && m.gauge("assent_member_diverged") == 1
+		})
+	}
+}
+
 func TestReplicaThatIsSetAsideVotesButNeverLeads(t *testing.T) {
 	w, at, faulty, third := comparingWorld(t, 1)
 	w.diverge(at, faulty)
-	w.await("its peers report the divergence", func() bool { return at.gauge("assent_member_diverged") == 1 })
+	w.awaitSetAside(faulty, at, third)
 
 	// After the restart, the replica replays the whole log and has the correct state. Only the marker file keeps the
 	// replica set aside.
@@ -101,9 +117,7 @@ func TestNodeWithADivergedRegistryLeadsNoShard(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.restart(faulty)
-	w.await("its peers report the divergence", func() bool {
-		return at.gauge("assent_member_diverged") == 1 && third.gauge("assent_member_diverged") == 1
-	})
+	w.awaitSetAside(faulty, at, third)
 	if _, err := at.TransferShard(t.Context(), 1, faulty.name); err == nil {
 		t.Error("a transfer of shard 1 to the node was accepted")
 	}
