@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"runtime"
 	"sync"
+	"syscall"
 )
 
 // portAllocator allocates each port once, from ranges that are exclusive to this process. A process reserves a
@@ -40,14 +42,29 @@ func (p *portAllocator) allocate() (string, error) {
 			p.ranges = append(p.ranges, l)
 			p.next, p.end = first+1, first+size
 		}
-		l, err := listen(p.next)
+		address, err := probe(p.next)
 		p.next++
 		if err == nil {
-			return l.Addr().String(), l.Close()
+			return address, nil
 		}
 		last = err
 	}
 	return "", fmt.Errorf("no free port: %w", last)
+}
+
+// probe returns the address of a port if a server can listen on it.
+func probe(port int) (string, error) {
+	// A child process that is forked now would keep the listener open until its exec, so the caller could not listen.
+	// On some other systems, net.Listen takes this lock itself, and the lock is not reentrant.
+	if runtime.GOOS == "linux" {
+		syscall.ForkLock.RLock()
+		defer syscall.ForkLock.RUnlock()
+	}
+	l, err := listen(port)
+	if err != nil {
+		return "", err
+	}
+	return l.Addr().String(), l.Close()
 }
 
 func listen(port int) (net.Listener, error) {
