@@ -62,7 +62,9 @@ func (w *world) awaitSetAside(faulty *machine, peers ...*machine) {
 	w.t.Helper()
 	canceled, cancel := context.WithCancel(w.t.Context())
 	cancel() // so that Vitals cannot call the faulty node, and reports its last status
-	isKnown := func(v wire.Vitals) bool { return v.Name == faulty.name && !v.Answered && len(v.Shards) > 0 && v.Shards[0].SetAside }
+	isKnown := func(v wire.Vitals) bool {
+		return v.Name == faulty.name && !v.Answered && len(v.Shards) > 0 && v.Shards[0].SetAside
+	}
 	for _, m := range peers {
 		w.await(m.name+" reports the divergence", func() bool {
 			vitals, err := m.Vitals(canceled)
