@@ -16,7 +16,7 @@ import (
 
 	"github.com/assent-tx/assent/discovery"
 	"github.com/assent-tx/assent/internal/node/auth/pki"
-	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
 )
 
 func value[T any](v T, err error) T {

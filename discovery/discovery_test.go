@@ -20,7 +20,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/assent-tx/assent/discovery"
-	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/evidence"
-	"github.com/assent-tx/assent/internal/test/bubble"
+	"github.com/assent-tx/assent/internal/test/support/bubble"
 	"github.com/assent-tx/assent/participant"
 )
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/test/bubble"
+	"github.com/assent-tx/assent/internal/test/support/bubble"
 	"github.com/assent-tx/assent/participant"
 )
 

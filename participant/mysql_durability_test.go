@@ -6,7 +6,7 @@ import (
 	"database/sql"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/test/mysqltest"
+	"github.com/assent-tx/assent/internal/test/support/mysqltest"
 	"github.com/assent-tx/assent/participant"
 )
 

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
-	"github.com/assent-tx/assent/internal/test/mysqltest"
+	"github.com/assent-tx/assent/internal/test/support/mysqltest"
 	"github.com/assent-tx/assent/participant"
 )
 

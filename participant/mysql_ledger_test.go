@@ -15,7 +15,7 @@ import (
 
 	"github.com/go-sql-driver/mysql"
 
-	"github.com/assent-tx/assent/internal/test/mysqltest"
+	"github.com/assent-tx/assent/internal/test/support/mysqltest"
 	"github.com/assent-tx/assent/participant"
 )
 

@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
-	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
 	"github.com/assent-tx/assent/participant"
 )
 

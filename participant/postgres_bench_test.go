@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/test/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/pgtest"
 	"github.com/assent-tx/assent/participant"
 )
 

@@ -5,7 +5,7 @@ package participant_test
 import (
 	"testing"
 
-	"github.com/assent-tx/assent/internal/test/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/pgtest"
 	"github.com/assent-tx/assent/participant"
 )
 

@@ -30,23 +30,23 @@ run_part() {
 	case $part in
 	postgresql-18)
 		local -x ASSENT_TEST_POSTGRESQL=$servers/$part/bin
-		run ./internal/test/pgtest ./internal/agent/postgres ./internal/test/transitiontest
-		run ./participant ./internal/test/reservations ./internal/test/local ./internal/test/own ./internal/test/guards -skip MySQL
+		run ./internal/test/support/pgtest ./internal/agent/postgres ./internal/test/transitions
+		run ./participant ./internal/test/integration/reservations ./internal/test/integration/local ./internal/test/integration/own ./internal/test/integration/guards -skip MySQL
 		run ./internal/declare -run WithServer
 		run -tags integration,deep ./internal/test/e2e -run '^Test(DatabaseFailover|DatabaseRestore|LocalCommitsStayAtomic)/postgres'
 		;;
 	mysql-8.4 | mysql-9)
 		local -x ASSENT_TEST_MYSQL=$servers/$part
-		run ./internal/test/mysqltest ./internal/agent/mysql ./internal/test/transitiontest
-		run ./participant ./internal/test/reservations ./internal/test/local -run MySQL
+		run ./internal/test/support/mysqltest ./internal/agent/mysql ./internal/test/transitions
+		run ./participant ./internal/test/integration/reservations ./internal/test/integration/local -run MySQL
 		run ./internal/declare -run WithServer
 		run -tags integration,deep ./internal/test/e2e -run '^Test(DatabaseFailover|DatabaseRestore|LocalCommitsStayAtomic)/mysql'
-		run_tagged ./internal/test/own ./internal/test/guards ./examples/conformance/client ./internal/test/sdks -run '^TestMySQL'
+		run_tagged ./internal/test/integration/own ./internal/test/integration/guards ./examples/conformance/client ./internal/test/integration/sdks -run '^TestMySQL'
 		run ./internal/test/e2e -run 'TestShopDatabases$'
 		;;
 	valkey)
 		local -x ASSENT_TEST_REDIS=$servers/valkey/bin/valkey-server
-		run ./internal/test/redistest ./internal/agent/redis
+		run ./internal/test/support/redistest ./internal/agent/redis
 		run ./internal/test/e2e -run 'TestShopDatabases$'
 		;;
 	rabbitmq-4)

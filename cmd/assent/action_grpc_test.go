@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/test/grpctest"
+	"github.com/assent-tx/assent/internal/test/support/grpctest"
 )
 
 func TestServicePutRegistersGRPCActions(t *testing.T) {

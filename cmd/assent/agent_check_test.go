@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
 )
 
 func TestAgentCheckValidatesOperationsWithoutWriting(t *testing.T) {

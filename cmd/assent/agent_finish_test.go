@@ -3,7 +3,7 @@ package main
 import (
 	"testing"
 
-	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
 )
 
 func TestDSNOfAnotherDatabaseNamesItsKind(t *testing.T) {

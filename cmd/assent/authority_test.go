@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/test/certtest"
+	"github.com/assent-tx/assent/internal/test/support/certtest"
 	"github.com/assent-tx/assent/internal/testbed/freeport"
 )
 

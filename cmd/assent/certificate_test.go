@@ -12,7 +12,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/config"
 	"github.com/assent-tx/assent/internal/node"
-	"github.com/assent-tx/assent/internal/test/certtest"
+	"github.com/assent-tx/assent/internal/test/support/certtest"
 )
 
 func tlsOf(c *config.Serve) (*node.Config, error) {

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/server/rest"
-	"github.com/assent-tx/assent/internal/test/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/pgtest"
 	"github.com/assent-tx/assent/internal/testbed/freeport"
 )
 

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
-	"github.com/assent-tx/assent/internal/test/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/pgtest"
 	sdksql "github.com/assent-tx/assent/sdk/sql"
 )
 

@@ -13,7 +13,7 @@ import (
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/assenttest"
-	"github.com/assent-tx/assent/internal/test/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/pgtest"
 )
 
 func check(t *testing.T, err error) {

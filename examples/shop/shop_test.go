@@ -20,7 +20,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
 )
 
 func TestReadmeQuotesTheShopsFiles(t *testing.T) {

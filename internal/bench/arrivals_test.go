@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/test/bubble"
+	"github.com/assent-tx/assent/internal/test/support/bubble"
 )
 
 func TestRatesAreReadAsTypedOrRejected(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/test/certtest"
+	"github.com/assent-tx/assent/internal/test/support/certtest"
 )
 
 // listening is a listener that has an address and nothing else.

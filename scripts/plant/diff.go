@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-const mutantPackage = "github.com/assent-tx/assent/internal/test/mutant"
+const mutantPackage = "github.com/assent-tx/assent/internal/test/support/mutant"
 
 var packageClause = regexp.MustCompile(`(?m)^package \w+`)
 

@@ -5,7 +5,7 @@ package sdksql_test
 import (
 	"testing"
 
-	"github.com/assent-tx/assent/internal/test/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/pgtest"
 	sdksql "github.com/assent-tx/assent/sdk/sql"
 )
 

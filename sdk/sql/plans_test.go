@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/test/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/pgtest"
 	sdksql "github.com/assent-tx/assent/sdk/sql"
 )
 

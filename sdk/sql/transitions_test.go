@@ -6,15 +6,15 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/test/pgtest"
-	"github.com/assent-tx/assent/internal/test/transitiontest"
+	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/transitions"
 )
 
 func TestFunctionsFollowTheTransitions(t *testing.T) {
 	t.Parallel()
 	b := newBank(t, pgtest.Start(t))
 	effects := 0
-	transitiontest.Run(t, transitiontest.Target{
+	transitions.Run(t, transitions.Target{
 		Handler: b.thin, Hidden: true, Action: "add",
 		Yes: encode(operation{Marker: "m"}), No: encode(operation{Marker: "m", Refuse: true}),
 		Effects: func() int { // removes what it counts, because an undo deletes every effect with its marker

@@ -24,7 +24,7 @@ import (
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/conformance"
 	"github.com/assent-tx/assent/internal/conformance/clientsuite"
-	"github.com/assent-tx/assent/internal/test/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/pgtest"
 )
 
 // asProgram is the argument that makes the test binary run the program.

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/conformance/clientsuite"
-	"github.com/assent-tx/assent/internal/test/mysqltest"
+	"github.com/assent-tx/assent/internal/test/support/mysqltest"
 )
 
 func TestMySQLConformance(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/assent-tx/assent/internal/agent/publish"
-	"github.com/assent-tx/assent/internal/test/kafkatest"
+	"github.com/assent-tx/assent/internal/test/support/kafkatest"
 	"github.com/assent-tx/assent/internal/testbed/localserver"
 )
 

@@ -22,7 +22,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
-	"github.com/assent-tx/assent/internal/test/kafkatest"
+	"github.com/assent-tx/assent/internal/test/support/kafkatest"
 	"github.com/assent-tx/assent/participant"
 )
 

@@ -23,7 +23,7 @@ import (
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/publish"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
-	"github.com/assent-tx/assent/internal/test/kafkatest"
+	"github.com/assent-tx/assent/internal/test/support/kafkatest"
 	"github.com/assent-tx/assent/participant"
 )
 

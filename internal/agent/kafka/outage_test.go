@@ -11,7 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/assent-tx/assent/internal/test/kafkatest"
+	"github.com/assent-tx/assent/internal/test/support/kafkatest"
 	"github.com/assent-tx/assent/participant"
 )
 

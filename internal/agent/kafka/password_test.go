@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/assent-tx/assent/internal/test/dsntest"
+	"github.com/assent-tx/assent/internal/test/support/dsntest"
 )
 
 func TestNewConnectionsUseARotatedPassword(t *testing.T) {

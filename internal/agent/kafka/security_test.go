@@ -15,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/assent-tx/assent/internal/agent"
-	"github.com/assent-tx/assent/internal/test/kafkatest"
+	"github.com/assent-tx/assent/internal/test/support/kafkatest"
 	"github.com/assent-tx/assent/internal/testbed/freeport"
 	"github.com/assent-tx/assent/participant"
 )

@@ -14,8 +14,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/test/mysqltest"
-	"github.com/assent-tx/assent/internal/test/proxytest"
+	"github.com/assent-tx/assent/internal/test/support/mysqltest"
+	"github.com/assent-tx/assent/internal/test/support/proxytest"
 	"github.com/assent-tx/assent/participant"
 )
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/agent"
-	"github.com/assent-tx/assent/internal/test/dsntest"
+	"github.com/assent-tx/assent/internal/test/support/dsntest"
 )
 
 func TestNewConnectionsUseARotatedPassword(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/test/mysqltest"
+	"github.com/assent-tx/assent/internal/test/support/mysqltest"
 )
 
 func TestWarnsAboutTablesWithoutPrimaryKey(t *testing.T) {

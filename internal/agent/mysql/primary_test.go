@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/test/mysqltest"
-	"github.com/assent-tx/assent/internal/test/proxytest"
+	"github.com/assent-tx/assent/internal/test/support/mysqltest"
+	"github.com/assent-tx/assent/internal/test/support/proxytest"
 	"github.com/assent-tx/assent/participant"
 )
 

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/agent"
-	"github.com/assent-tx/assent/internal/test/proxytest"
+	"github.com/assent-tx/assent/internal/test/support/proxytest"
 )
 
 func TestRoundTripsPerBranchDoNotGrow(t *testing.T) {

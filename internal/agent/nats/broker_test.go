@@ -21,8 +21,8 @@ import (
 
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/publish"
-	"github.com/assent-tx/assent/internal/test/natstest"
-	"github.com/assent-tx/assent/internal/test/publishtest"
+	"github.com/assent-tx/assent/internal/test/support/natstest"
+	"github.com/assent-tx/assent/internal/test/support/publishtest"
 )
 
 var (

@@ -11,7 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/assent-tx/assent/internal/agent"
-	"github.com/assent-tx/assent/internal/test/natstest"
+	"github.com/assent-tx/assent/internal/test/support/natstest"
 )
 
 func TestAgentsThatStartTogetherCreateOneID(t *testing.T) {

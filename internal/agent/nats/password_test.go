@@ -10,9 +10,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/assent-tx/assent/internal/agent"
-	"github.com/assent-tx/assent/internal/test/dsntest"
-	"github.com/assent-tx/assent/internal/test/natstest"
-	"github.com/assent-tx/assent/internal/test/publishtest"
+	"github.com/assent-tx/assent/internal/test/support/dsntest"
+	"github.com/assent-tx/assent/internal/test/support/natstest"
+	"github.com/assent-tx/assent/internal/test/support/publishtest"
 )
 
 func TestNewConnectionsUseARotatedPassword(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/assent-tx/assent/internal/agent"
-	"github.com/assent-tx/assent/internal/test/publishtest"
+	"github.com/assent-tx/assent/internal/test/support/publishtest"
 )
 
 func dsn(text string) *Settings { return &Settings{Connection: agent.Connection{DSN: text}} }

@@ -22,7 +22,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/assent-tx/assent/internal/agent"
-	"github.com/assent-tx/assent/internal/test/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/pgtest"
 	"github.com/assent-tx/assent/participant"
 	"github.com/assent-tx/assent/rm/rmtest"
 )

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/test/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/pgtest"
 	"github.com/assent-tx/assent/participant"
 )
 

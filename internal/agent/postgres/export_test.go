@@ -5,7 +5,7 @@ package postgres
 import (
 	"testing"
 
-	"github.com/assent-tx/assent/internal/test/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/pgtest"
 )
 
 // Tests that use assenttest are in the external test package, because assenttest imports this package.

@@ -13,7 +13,7 @@ import (
 
 	_ "github.com/jackc/pgx/v5/stdlib"
 
-	"github.com/assent-tx/assent/internal/test/proxytest"
+	"github.com/assent-tx/assent/internal/test/support/proxytest"
 	"github.com/assent-tx/assent/participant"
 )
 

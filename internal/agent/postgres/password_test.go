@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/agent"
-	"github.com/assent-tx/assent/internal/test/dsntest"
-	"github.com/assent-tx/assent/internal/test/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/dsntest"
+	"github.com/assent-tx/assent/internal/test/support/pgtest"
 )
 
 func TestNewConnectionsUseARotatedPassword(t *testing.T) {

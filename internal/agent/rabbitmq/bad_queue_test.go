@@ -11,7 +11,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/assent-tx/assent/internal/test/publishtest"
+	"github.com/assent-tx/assent/internal/test/support/publishtest"
 )
 
 // sharedExchange has a second queue, "audit". Both queues get the routing keys order.*, and only "billing" gets "paid".

@@ -20,9 +20,9 @@ import (
 
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/publish"
-	"github.com/assent-tx/assent/internal/test/proxytest"
-	"github.com/assent-tx/assent/internal/test/publishtest"
-	"github.com/assent-tx/assent/internal/test/rabbittest"
+	"github.com/assent-tx/assent/internal/test/support/proxytest"
+	"github.com/assent-tx/assent/internal/test/support/publishtest"
+	"github.com/assent-tx/assent/internal/test/support/rabbittest"
 )
 
 var (

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/agent/publish"
-	"github.com/assent-tx/assent/internal/test/bubble"
+	"github.com/assent-tx/assent/internal/test/support/bubble"
 )
 
 func event(routingKey string, id int, headers ...publish.Header) *message {

@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/agent"
-	"github.com/assent-tx/assent/internal/test/dsntest"
-	"github.com/assent-tx/assent/internal/test/publishtest"
+	"github.com/assent-tx/assent/internal/test/support/dsntest"
+	"github.com/assent-tx/assent/internal/test/support/publishtest"
 )
 
 func TestNewConnectionsUseARotatedPassword(t *testing.T) {

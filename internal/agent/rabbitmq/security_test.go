@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/agent"
-	"github.com/assent-tx/assent/internal/test/certtest"
-	"github.com/assent-tx/assent/internal/test/publishtest"
+	"github.com/assent-tx/assent/internal/test/support/certtest"
+	"github.com/assent-tx/assent/internal/test/support/publishtest"
 )
 
 func TestDocumentedPermissionsSuffice(t *testing.T) {

@@ -22,7 +22,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/protocol/signature"
-	"github.com/assent-tx/assent/internal/test/redistest"
+	"github.com/assent-tx/assent/internal/test/support/redistest"
 	"github.com/assent-tx/assent/internal/testbed/freeport"
 	"github.com/assent-tx/assent/participant"
 	"github.com/assent-tx/assent/rm/rmtest"

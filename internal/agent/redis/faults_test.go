@@ -14,8 +14,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/test/proxytest"
-	"github.com/assent-tx/assent/internal/test/redistest"
+	"github.com/assent-tx/assent/internal/test/support/proxytest"
+	"github.com/assent-tx/assent/internal/test/support/redistest"
 	"github.com/assent-tx/assent/participant"
 )
 

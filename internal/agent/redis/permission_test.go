@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/test/redistest"
+	"github.com/assent-tx/assent/internal/test/support/redistest"
 )
 
 // Whichever command the user is denied, a prepare either succeeds or names that command.

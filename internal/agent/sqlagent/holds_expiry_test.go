@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/agent/sqlagent/change"
-	"github.com/assent-tx/assent/internal/test/bubble"
+	"github.com/assent-tx/assent/internal/test/support/bubble"
 )
 
 func TestFailingExpiryIsLoggedOnceAndBacksOff(t *testing.T) {

@@ -18,8 +18,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/assent-tx/assent/internal/conformance"
-	"github.com/assent-tx/assent/internal/test/grpctest"
-	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/test/support/grpctest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
 )
 
 // cashier is a payment service with at most one mistake. It keeps each order's balance in a file.

@@ -5,7 +5,7 @@ package ledger
 import (
 	"testing"
 
-	"github.com/assent-tx/assent/internal/test/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/pgtest"
 )
 
 func TestConformanceOnPostgreSQL(t *testing.T) {

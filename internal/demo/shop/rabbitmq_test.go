@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/test/rabbittest"
+	"github.com/assent-tx/assent/internal/test/support/rabbittest"
 	"github.com/assent-tx/assent/internal/testbed/localserver"
 )
 

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/assent-tx/assent/internal/core/shard"
-	"github.com/assent-tx/assent/internal/test/wiretest"
+	"github.com/assent-tx/assent/internal/test/support/wiretest"
 )
 
 // Fill sets every field, so this test fails if a new field of shard.Message has no encoding.

@@ -13,8 +13,8 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/protocol/wire"
-	"github.com/assent-tx/assent/internal/test/bubble"
-	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/test/support/bubble"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
 )
 
 // largeRecord is a transaction of about 256 KiB.

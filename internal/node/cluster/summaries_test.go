@@ -9,7 +9,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/node/findings"
 	"github.com/assent-tx/assent/internal/protocol/wire"
-	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
 )
 
 func TestFollowerSummarizesServicesWithTheLeadersHealth(t *testing.T) {

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/protocol/wire"
-	"github.com/assent-tx/assent/internal/test/grpctest"
-	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/test/support/grpctest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
 )
 
 func TestChangeOfAddressMovesEveryURL(t *testing.T) {

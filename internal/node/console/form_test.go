@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/protocol/wire"
-	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
 )
 
 // tabTo presses Tab until the focus is on the control with this text or label.

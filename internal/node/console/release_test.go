@@ -12,7 +12,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/node/replog"
-	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
 )
 
 // restorePaused replaces the world's only node with one that is restored from its backup, and paused.

@@ -7,7 +7,7 @@ import (
 	"net/url"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
 )
 
 func TestRefreshKeepsFocusAndShowsStaleness(t *testing.T) {

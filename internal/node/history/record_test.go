@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"github.com/assent-tx/assent/internal/test/wiretest"
+	"github.com/assent-tx/assent/internal/test/support/wiretest"
 )
 
 // A field that is added to wire.Transaction fails this test until it is either stored or listed as volatile.

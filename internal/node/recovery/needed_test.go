@@ -13,7 +13,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/lostcommits"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/protocol/wire"
-	"github.com/assent-tx/assent/internal/test/bubble"
+	"github.com/assent-tx/assent/internal/test/support/bubble"
 )
 
 func TestEntriesNeedTheRecordsOfTheirOwnServicesForALimitedTime(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/protocol/wire"
-	"github.com/assent-tx/assent/internal/test/bubble"
+	"github.com/assent-tx/assent/internal/test/support/bubble"
 )
 
 func TestSilentDatabaseIsCalledOncePerSweepUntilItResponds(t *testing.T) {

@@ -154,7 +154,7 @@ func TestAllowedImportsRespectLayers(t *testing.T) {
 		{"participant", "internal/core/lock", false},
 		{"internal/node/server", "internal/node/driver", false},
 		{"internal/bench", "internal/node/server", false},
-		{"cmd/assent", "internal/test/pgtest", false},
+		{"cmd/assent", "internal/test/support/pgtest", false},
 	} {
 		if why := forbidden(c.from, c.to); (why == "") != c.allowed {
 			t.Errorf("%s imports %s: got %q, want allowed = %t", c.from, c.to, why, c.allowed)

@@ -112,11 +112,11 @@ func Clock(t *Tree) (found []Finding) {
 	return found
 }
 
-// Bubbles finds tests that enter virtual time without internal/test/bubble.
+// Bubbles finds tests that enter virtual time without internal/test/support/bubble.
 func Bubbles(t *Tree) (found []Finding) {
 	t.each(true, func(f *File) {
 		selectors(f.AST, func(at token.Pos, pkg, name string) {
-			if pkg == "testing/synctest" && name == "Test" && f.Dir != "internal/test/bubble" {
+			if pkg == "testing/synctest" && name == "Test" && f.Dir != "internal/test/support/bubble" {
 				found = append(found, t.finding(at, "synctest.Test can crash the race detector: use bubble.Test"))
 			}
 		})

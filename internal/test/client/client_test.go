@@ -23,7 +23,7 @@ import (
 	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/node/replog"
 	"github.com/assent-tx/assent/internal/node/server"
-	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent"
-	"github.com/assent-tx/assent/internal/test/bubble"
+	"github.com/assent-tx/assent/internal/test/support/bubble"
 )
 
 // answeredBy returns a client whose transaction requests go to the given handler. If that

@@ -15,7 +15,7 @@ import (
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/assenttest"
-	"github.com/assent-tx/assent/internal/test/bubble"
+	"github.com/assent-tx/assent/internal/test/support/bubble"
 )
 
 // These tests run in virtual time, with a Recorder and the real pool of database/sql.

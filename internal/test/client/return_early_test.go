@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent"
-	"github.com/assent-tx/assent/internal/test/bubble"
+	"github.com/assent-tx/assent/internal/test/support/bubble"
 )
 
 // slowChecks is a coordinator whose checks end with state once respond is closed.

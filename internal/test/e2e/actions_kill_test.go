@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/test/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/pgtest"
 
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )

@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/test/pgtest"
-	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
 )
 
 // An agent that reuses a service name for a different database exits with an explanation and

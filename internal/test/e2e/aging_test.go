@@ -16,9 +16,9 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent"
-	"github.com/assent-tx/assent/internal/test/kafkatest"
-	"github.com/assent-tx/assent/internal/test/pgtest"
-	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/test/support/kafkatest"
+	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 	"github.com/assent-tx/assent/participant"
 )

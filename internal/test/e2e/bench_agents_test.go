@@ -8,12 +8,12 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/bench"
-	"github.com/assent-tx/assent/internal/test/kafkatest"
-	"github.com/assent-tx/assent/internal/test/mysqltest"
-	"github.com/assent-tx/assent/internal/test/natstest"
-	"github.com/assent-tx/assent/internal/test/pgtest"
-	"github.com/assent-tx/assent/internal/test/rabbittest"
-	"github.com/assent-tx/assent/internal/test/redistest"
+	"github.com/assent-tx/assent/internal/test/support/kafkatest"
+	"github.com/assent-tx/assent/internal/test/support/mysqltest"
+	"github.com/assent-tx/assent/internal/test/support/natstest"
+	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/rabbittest"
+	"github.com/assent-tx/assent/internal/test/support/redistest"
 )
 
 // benchServer starts a server for an agent of some kind, and returns its DSN.

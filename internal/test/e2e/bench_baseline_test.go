@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/bench"
-	"github.com/assent-tx/assent/internal/test/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/pgtest"
 )
 
 // Both wait modes and the hand-written baseline commit exactly once and report measurements.

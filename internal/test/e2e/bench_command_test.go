@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/test/mysqltest"
+	"github.com/assent-tx/assent/internal/test/support/mysqltest"
 )
 
 // BenchmarkCommand runs the command that follows the test's flags, and passes its output on. For each {postgres},

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/bench"
-	"github.com/assent-tx/assent/internal/test/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/pgtest"
 )
 
 // A short run commits, passes its audit and measures its floor. Speed is not asserted.

@@ -16,10 +16,10 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/assent-tx/assent/internal/test/natstest"
-	"github.com/assent-tx/assent/internal/test/porttest"
-	"github.com/assent-tx/assent/internal/test/publishtest"
-	"github.com/assent-tx/assent/internal/test/rabbittest"
+	"github.com/assent-tx/assent/internal/test/support/natstest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/publishtest"
+	"github.com/assent-tx/assent/internal/test/support/rabbittest"
 )
 
 func TestNATSGuide(t *testing.T) {

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent"
-	"github.com/assent-tx/assent/internal/test/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/pgtest"
 )
 
 // hungBranches exceeds an agent's call slots.

@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/demo/ledger"
-	"github.com/assent-tx/assent/internal/test/porttest"
-	"github.com/assent-tx/assent/internal/test/proxytest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/proxytest"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 

@@ -10,10 +10,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/test/mysqltest"
-	"github.com/assent-tx/assent/internal/test/pgtest"
-	"github.com/assent-tx/assent/internal/test/proxytest"
-	"github.com/assent-tx/assent/internal/test/redistest"
+	"github.com/assent-tx/assent/internal/test/support/mysqltest"
+	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/proxytest"
+	"github.com/assent-tx/assent/internal/test/support/redistest"
 )
 
 // replicatedDatabase is a primary that agents reach through a proxy, and that can get a standby.

@@ -26,8 +26,8 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent"
-	"github.com/assent-tx/assent/internal/test/certtest"
-	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/test/support/certtest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 

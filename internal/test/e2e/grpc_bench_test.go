@@ -15,8 +15,8 @@ import (
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/node/driver"
-	"github.com/assent-tx/assent/internal/test/grpctest"
-	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/test/support/grpctest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
 )
 
 // TestGRPCSagaCost logs a node's CPU time for a saga of two actions, over HTTP and over gRPC. Both protocols carry the

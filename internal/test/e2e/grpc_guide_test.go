@@ -8,7 +8,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
 )
 
 const checkoutDir = "../../../examples/checkout"

@@ -22,9 +22,9 @@ import (
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/node/driver"
-	"github.com/assent-tx/assent/internal/test/grpctest"
-	"github.com/assent-tx/assent/internal/test/porttest"
-	"github.com/assent-tx/assent/internal/test/proxytest"
+	"github.com/assent-tx/assent/internal/test/support/grpctest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/proxytest"
 )
 
 // grpcRegistration has the action of grpctest.Charge. oldNew changes its types.

@@ -21,9 +21,9 @@ import (
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/demo/ledger"
-	"github.com/assent-tx/assent/internal/test/check"
-	"github.com/assent-tx/assent/internal/test/pgtest"
-	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/test/support/check"
+	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 

@@ -23,9 +23,9 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent"
-	"github.com/assent-tx/assent/internal/test/mysqltest"
-	"github.com/assent-tx/assent/internal/test/porttest"
-	"github.com/assent-tx/assent/internal/test/redistest"
+	"github.com/assent-tx/assent/internal/test/support/mysqltest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/redistest"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 	"github.com/assent-tx/assent/participant"
 )

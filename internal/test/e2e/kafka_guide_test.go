@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/test/kafkatest"
-	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/test/support/kafkatest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
 )
 
 // kafkaConsumerMain completes the guide's consumer. The handler fails at the value 1, and the program exits.

@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent"
-	"github.com/assent-tx/assent/internal/test/pgtest"
-	"github.com/assent-tx/assent/internal/test/proxytest"
+	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/proxytest"
 )
 
 const (

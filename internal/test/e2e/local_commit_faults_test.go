@@ -21,8 +21,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/test/porttest"
-	"github.com/assent-tx/assent/internal/test/proxytest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/proxytest"
 	"github.com/assent-tx/assent/participant"
 )
 

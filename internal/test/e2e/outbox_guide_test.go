@@ -7,7 +7,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/test/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/pgtest"
 )
 
 // TestOutboxGuideSkipsDuplicates follows the guide's steps in consumers that get each message concurrently. Half of them

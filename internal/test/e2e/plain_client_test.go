@@ -26,7 +26,7 @@ import (
 
 	"github.com/assent-tx/assent"
 	assentv1 "github.com/assent-tx/assent/api/assent/v1"
-	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
 )
 
 // naiveBank books a transfer once for each transaction that commits it. Unlike the example ledger, it does not

@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/demo/ledger"
-	"github.com/assent-tx/assent/internal/test/pgtest"
-	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
 )
 
 var killMinutes = flag.Float64("kill.minutes", 0.25, "how long TestKillPostgresKeepsTransfersAtomic kills")

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
 )
 
 // TestRedisGuide runs the commands of the Redis guide in one shell, changing only the ports.

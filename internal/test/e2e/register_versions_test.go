@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/core/txn"
-	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 

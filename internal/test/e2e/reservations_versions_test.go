@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent"
-	"github.com/assent-tx/assent/internal/test/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/pgtest"
 )
 
 // TestOperationsCommuteOnlyAfterUpgrade checks that an agent with commute and an optional parameter warns and locks exclusively

@@ -21,7 +21,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent"
-	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
 	"github.com/assent-tx/assent/participant"
 )
 

@@ -23,12 +23,12 @@ import (
 	"github.com/assent-tx/assent/internal/demo/ledger"
 	"github.com/assent-tx/assent/internal/demo/shop"
 	"github.com/assent-tx/assent/internal/node/server/rest"
-	"github.com/assent-tx/assent/internal/test/kafkatest"
-	"github.com/assent-tx/assent/internal/test/mysqltest"
-	"github.com/assent-tx/assent/internal/test/natstest"
-	"github.com/assent-tx/assent/internal/test/porttest"
-	"github.com/assent-tx/assent/internal/test/rabbittest"
-	"github.com/assent-tx/assent/internal/test/redistest"
+	"github.com/assent-tx/assent/internal/test/support/kafkatest"
+	"github.com/assent-tx/assent/internal/test/support/mysqltest"
+	"github.com/assent-tx/assent/internal/test/support/natstest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/rabbittest"
+	"github.com/assent-tx/assent/internal/test/support/redistest"
 	"github.com/assent-tx/assent/internal/testbed/localserver"
 )
 

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/test/pgtest"
-	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
 )
 
 // The agent's coordinator advertises an address that belongs to another cluster. That cluster

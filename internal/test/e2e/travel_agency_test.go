@@ -21,7 +21,7 @@ import (
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/demo/ledger"
-	"github.com/assent-tx/assent/internal/test/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/pgtest"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 	"github.com/assent-tx/assent/participant"
 )

@@ -18,8 +18,8 @@ import (
 
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/demo/ledger"
-	"github.com/assent-tx/assent/internal/test/pgtest"
-	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 

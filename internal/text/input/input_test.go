@@ -13,7 +13,7 @@ import (
 	"time"
 	"unicode/utf16"
 
-	"github.com/assent-tx/assent/internal/test/certtest"
+	"github.com/assent-tx/assent/internal/test/support/certtest"
 )
 
 func utf16Of(text string, order binary.AppendByteOrder) (raw []byte) {

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/txnid"
-	"github.com/assent-tx/assent/internal/test/bubble"
+	"github.com/assent-tx/assent/internal/test/support/bubble"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 )
 

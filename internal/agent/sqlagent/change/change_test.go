@@ -9,7 +9,7 @@ import (
 	"github.com/assent-tx/assent/internal/text/yamlfile"
 )
 
-// The rules that depend on a real catalog are tested in internal/test/reservations.
+// The rules that depend on a real catalog are tested in internal/test/integration/reservations.
 
 var stock = &Table{
 	Schema: "public", Name: "stock", Keys: [][]string{{"site", "item"}},

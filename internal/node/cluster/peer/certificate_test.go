@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/test/certtest"
+	"github.com/assent-tx/assent/internal/test/support/certtest"
 )
 
 // authority returns a new CA's pool and a function that issues certificates.

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/test/bubble"
+	"github.com/assent-tx/assent/internal/test/support/bubble"
 )
 
 func TestChannelWaitsWhileTheQueueIsFull(t *testing.T) {

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/test/wiretest"
+	"github.com/assent-tx/assent/internal/test/support/wiretest"
 )
 
 // TestWireFormatIsPinned pins the format of the handshake between nodes.

@@ -21,7 +21,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/rm/queue"
 	"github.com/assent-tx/assent/internal/protocol/batch"
 	"github.com/assent-tx/assent/internal/protocol/signature"
-	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
 )
 
 // batchClient calls one service that has a batch URL.

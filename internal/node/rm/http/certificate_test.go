@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/expiry"
-	"github.com/assent-tx/assent/internal/test/certtest"
+	"github.com/assent-tx/assent/internal/test/support/certtest"
 )
 
 func TestARenewalIsSeenBesideAnOpenConnection(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/node/rm"
-	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
 )
 
 // A call is reported as undelivered only if it cannot have reached a participant, because that

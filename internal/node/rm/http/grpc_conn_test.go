@@ -21,10 +21,10 @@ import (
 
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/wire"
-	"github.com/assent-tx/assent/internal/test/certtest"
-	"github.com/assent-tx/assent/internal/test/grpctest"
-	"github.com/assent-tx/assent/internal/test/porttest"
-	"github.com/assent-tx/assent/internal/test/proxytest"
+	"github.com/assent-tx/assent/internal/test/support/certtest"
+	"github.com/assent-tx/assent/internal/test/support/grpctest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/proxytest"
 )
 
 var paying = returning(grpctest.Paid, nil)

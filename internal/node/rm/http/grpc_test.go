@@ -22,8 +22,8 @@ import (
 	"github.com/assent-tx/assent/internal/node/rm/queue"
 	"github.com/assent-tx/assent/internal/protocol/signature"
 	"github.com/assent-tx/assent/internal/protocol/wire"
-	"github.com/assent-tx/assent/internal/test/grpctest"
-	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/test/support/grpctest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
 )
 
 // payer calls the action of grpctest.Charge.

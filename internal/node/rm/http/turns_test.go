@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/rm"
-	"github.com/assent-tx/assent/internal/test/bubble"
+	"github.com/assent-tx/assent/internal/test/support/bubble"
 )
 
 // secureService starts an HTTPS service that votes yes, and a client with a single turn that trusts it.

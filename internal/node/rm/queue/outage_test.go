@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/rm"
-	"github.com/assent-tx/assent/internal/test/bubble"
+	"github.com/assent-tx/assent/internal/test/support/bubble"
 )
 
 var outage = rm.Outage("not connected")

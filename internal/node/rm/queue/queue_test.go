@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/rm"
-	"github.com/assent-tx/assent/internal/test/bubble"
+	"github.com/assent-tx/assent/internal/test/support/bubble"
 )
 
 // gate is a transport that blocks all calls until it is opened.

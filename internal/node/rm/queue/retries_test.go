@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/rm"
-	"github.com/assent-tx/assent/internal/test/bubble"
+	"github.com/assent-tx/assent/internal/test/support/bubble"
 )
 
 const blockedBranch = 100 // calls for this branch and higher ones fail after blockedFor

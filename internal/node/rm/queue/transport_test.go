@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/rm"
-	"github.com/assent-tx/assent/internal/test/bubble"
+	"github.com/assent-tx/assent/internal/test/support/bubble"
 )
 
 // reaching is a transport that reaches some services only.

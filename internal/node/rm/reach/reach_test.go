@@ -15,7 +15,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/rm/queue"
 	"github.com/assent-tx/assent/internal/protocol/wire"
-	"github.com/assent-tx/assent/internal/test/bubble"
+	"github.com/assent-tx/assent/internal/test/support/bubble"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

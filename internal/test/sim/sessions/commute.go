@@ -5,7 +5,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/core/lock"
 	"github.com/assent-tx/assent/internal/core/shard"
-	"github.com/assent-tx/assent/internal/test/check"
+	"github.com/assent-tx/assent/internal/test/support/check"
 )
 
 // This file models operations that reserve under a lock in mode C. Their appends are in the participant's data from

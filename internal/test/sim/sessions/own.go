@@ -4,8 +4,8 @@ import (
 	"slices"
 
 	"github.com/assent-tx/assent/internal/core/shard"
-	"github.com/assent-tx/assent/internal/test/check"
 	"github.com/assent-tx/assent/internal/test/sim"
+	"github.com/assent-tx/assent/internal/test/support/check"
 )
 
 // leadingOwn returns how many operations at the start of a transaction can form an own branch: all of those at

@@ -9,8 +9,8 @@ import (
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
-	"github.com/assent-tx/assent/internal/test/check/linear"
 	"github.com/assent-tx/assent/internal/test/sim"
+	"github.com/assent-tx/assent/internal/test/support/check/linear"
 )
 
 // subject is a transaction that several clients operate on concurrently.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
-	"github.com/assent-tx/assent/internal/test/check/linear"
+	"github.com/assent-tx/assent/internal/test/support/check/linear"
 )
 
 // lateSubmission is a cluster at which a delayed submission arrives just before the first request.

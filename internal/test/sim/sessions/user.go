@@ -12,8 +12,8 @@ import (
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
-	"github.com/assent-tx/assent/internal/test/check"
-	"github.com/assent-tx/assent/internal/test/check/linear"
+	"github.com/assent-tx/assent/internal/test/support/check"
+	"github.com/assent-tx/assent/internal/test/support/check/linear"
 )
 
 // user is one client. It begins a transaction, runs its steps and commits. A request that gets no response

@@ -5,8 +5,8 @@
 // and executes in virtual time on one goroutine.
 //
 // Transactions append to lists and read lists. The history that clients observe must be strictly
-// serializable (internal/test/check). It must also be reproduced by replaying the committed transactions in
-// the order of their decisions (internal/test/check/replay). With several shards, that is the order in which
+// serializable (internal/test/support/check). It must also be reproduced by replaying the committed transactions in
+// the order of their decisions (internal/test/support/check/replay). With several shards, that is the order in which
 // the decisions became durable, because locks are held until then. At the end, every transaction must have
 // ended, no lock may be held, and the lists must contain exactly what was committed.
 package sessions
@@ -19,10 +19,10 @@ import (
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
-	"github.com/assent-tx/assent/internal/test/check"
-	"github.com/assent-tx/assent/internal/test/check/linear"
-	"github.com/assent-tx/assent/internal/test/check/replay"
 	"github.com/assent-tx/assent/internal/test/sim"
+	"github.com/assent-tx/assent/internal/test/support/check"
+	"github.com/assent-tx/assent/internal/test/support/check/linear"
+	"github.com/assent-tx/assent/internal/test/support/check/replay"
 )
 
 // Options configures a run. Each percentage is a probability per opportunity.
