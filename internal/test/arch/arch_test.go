@@ -154,6 +154,7 @@ func TestAllowedImportsRespectLayers(t *testing.T) {
 		{"participant", "internal/core/lock", false},
 		{"internal/node/server", "internal/node/driver", false},
 		{"internal/bench", "internal/node/server", false},
+		{testKit, "internal/protocol/wire", false},
 		{"cmd/assent", "internal/test/support/pgtest", false},
 	} {
 		if why := forbidden(c.from, c.to); (why == "") != c.allowed {

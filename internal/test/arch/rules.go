@@ -84,6 +84,9 @@ func (t *Tree) library(f *File, spec *ast.ImportSpec, p string) (found []Finding
 	if ringOf(f.Dir) == Pure && !slices.Contains(pureImports, p) {
 		return []Finding{t.finding(spec.Pos(), "the pure ring may not import %s: its inputs are values, time and randomness included", p)}
 	}
+	if host, _, _ := strings.Cut(p, "/"); f.Dir == testKit && strings.Contains(host, ".") {
+		return []Finding{t.finding(spec.Pos(), "the test kit may not import %s: it uses only the standard library", p)}
+	}
 	for prefix, dirs := range Libraries {
 		allowed := slices.ContainsFunc(dirs, func(dir string) bool {
 			tree, all := strings.CutSuffix(dir, "/...")
