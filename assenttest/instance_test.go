@@ -3,8 +3,6 @@ package assenttest_test
 import (
 	"context"
 	"errors"
-	"io"
-	"net/http"
 	"net/http/httptest"
 	"os"
 	"strings"
@@ -13,6 +11,7 @@ import (
 
 	"github.com/assent-tx/assent/assenttest"
 	"github.com/assent-tx/assent/discovery"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -43,7 +42,7 @@ func TestGuideExampleRegistersUntilItsContextEnds(t *testing.T) {
 	defer cancel()
 	ended := make(chan error, 1)
 	go func() { ended <- stayRegistered(ctx, p, "stock", server.URL) }()
-	for !strings.Contains(describe(t, c, "stock"), server.URL) {
+	for !strings.Contains(testkit.Get(t, c.URL+"/v1/services/stock"), server.URL) {
 		select {
 		case err := <-ended:
 			t.Fatalf("it ended before it had registered: %v", err)
@@ -57,17 +56,4 @@ func TestGuideExampleRegistersUntilItsContextEnds(t *testing.T) {
 	if err := <-ended; !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v, want the context's error", err)
 	}
-}
-
-func describe(t *testing.T, c *assenttest.Coordinator, service string) string {
-	resp, err := http.Get(c.URL + "/v1/services/" + service)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	body, err := io.ReadAll(resp.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(body)
 }

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // full returns an address at which connection attempts hang.
@@ -106,7 +107,7 @@ func TestEachAddressOfAHostNameIsANode(t *testing.T) {
 	mu.Lock()
 	addresses, err = []string{"127.0.0.3"}, nil
 	mu.Unlock()
-	await(t, "the new address", func() bool { return ask(t, n, "") == "c" })
+	testkit.Await(t, "the new address", func() bool { return ask(t, n, "") == "c" })
 	third()
 
 	fails := nodes(t, discovery.Config{Endpoints: []string{"http://coordinator.test"}, Resolve: func(context.Context, string) ([]string, error) { return nil, nil }})
@@ -130,7 +131,7 @@ func TestEndpointOfOtherClusterIsExcluded(t *testing.T) {
 		}
 		listen(t, later, b)
 		a.kill()
-		await(t, "the mismatch is reported", func() bool {
+		testkit.Await(t, "the mismatch is reported", func() bool {
 			got, err := do(t, n, discovery.Request{})
 			if err == nil {
 				t.Fatalf("response from %q, want an error", got)

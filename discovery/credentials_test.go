@@ -17,14 +17,8 @@ import (
 	"github.com/assent-tx/assent/discovery"
 	"github.com/assent-tx/assent/internal/node/auth/pki"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
-
-func value[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
 
 func saved(t *testing.T, file, text string, mode os.FileMode) string {
 	t.Helper()
@@ -68,7 +62,7 @@ func newGuarded(t *testing.T, cluster string, ca *pki.Authority) *guarded {
 	if ca == nil {
 		g.Start()
 	} else {
-		own := value(value(ca.Issue(pki.Server, time.Now(), time.Hour, "127.0.0.1")).TLS())
+		own := testkit.Must(testkit.Must(ca.Issue(pki.Server, time.Now(), time.Hour, "127.0.0.1")).TLS())
 		g.EnableHTTP2, g.TLS = true, &tls.Config{Certificates: []tls.Certificate{own}, ClientAuth: tls.VerifyClientCertIfGiven, ClientCAs: ca.Pool()}
 		g.StartTLS()
 	}
@@ -87,7 +81,7 @@ func (g *guarded) advertise(protection string, urls ...string) {
 }
 
 func loggedIn(t *testing.T, c discovery.Credentials, urls ...string) *discovery.Nodes {
-	n := value(discovery.New(discovery.Config{Endpoints: urls, Credentials: c}))
+	n := testkit.Must(discovery.New(discovery.Config{Endpoints: urls, Credentials: c}))
 	t.Cleanup(n.Close)
 	return n
 }
@@ -115,7 +109,7 @@ func TestTokenStaysInItsCluster(t *testing.T) {
 	redirect := httptest.NewServer(http.RedirectHandler(stranger.URL, http.StatusTemporaryRedirect))
 	defer redirect.Close()
 	for _, client := range []*http.Client{nil, redirect.Client()} {
-		n := value(discovery.New(discovery.Config{Endpoints: []string{redirect.URL}, Credentials: token, HTTPClient: client}))
+		n := testkit.Must(discovery.New(discovery.Config{Endpoints: []string{redirect.URL}, Credentials: token, HTTPClient: client}))
 		wantStatus(t, n, http.StatusTemporaryRedirect)
 		n.Close()
 	}
@@ -138,7 +132,7 @@ func TestMembersAreLearnedFromSeveralGuardedSeeds(t *testing.T) {
 }
 
 func TestNoDowngradeToAnAdvertisedAddress(t *testing.T) {
-	ca := value(pki.NewAuthority("test", time.Now()))
+	ca := testkit.Must(pki.NewAuthority("test", time.Now()))
 	seed, other, plain := newGuarded(t, "a", ca), newGuarded(t, "a", ca), newGuarded(t, "a", nil)
 	seed.advertise("none", plain.URL, other.URL)
 	n := loggedIn(t, discovery.Credentials{Token: "first", CAFile: saved(t, "", string(ca.Cert), 0o644)}, seed.URL)
@@ -149,7 +143,7 @@ func TestNoDowngradeToAnAdvertisedAddress(t *testing.T) {
 }
 
 func TestClientsKeepTheirSchemeDuringAnUpgrade(t *testing.T) {
-	for advertised, ca := range map[string]*pki.Authority{"https://": nil, "http://": value(pki.NewAuthority("test", time.Now()))} {
+	for advertised, ca := range map[string]*pki.Authority{"https://": nil, "http://": testkit.Must(pki.NewAuthority("test", time.Now()))} {
 		seed, other := newGuarded(t, "a", ca), newGuarded(t, "a", ca)
 		for _, g := range []*guarded{seed, other} {
 			g.wants.Store("")
@@ -167,11 +161,11 @@ func TestClientsKeepTheirSchemeDuringAnUpgrade(t *testing.T) {
 }
 
 func TestRenewedCredentialsFailNoRequest(t *testing.T) {
-	ca := value(pki.NewAuthority("test", time.Now()))
+	ca := testkit.Must(pki.NewAuthority("test", time.Now()))
 	g := newGuarded(t, "a", ca)
 	var token, cert, key string
 	renew := func(name string) {
-		pair := value(ca.Issue(pki.Client, time.Now(), time.Hour, name))
+		pair := testkit.Must(ca.Issue(pki.Client, time.Now(), time.Hour, name))
 		token, cert, key = saved(t, token, name+"\r\n", 0o640), saved(t, cert, string(pair.Cert), 0o644), saved(t, key, string(pair.Key), 0o600)
 		g.wants.Store(name)
 	}
@@ -206,7 +200,7 @@ func TestInvalidCredentialsAreRejected(t *testing.T) {
 		"looks like a token":   {TokenFile: secret},
 		"specify only one":     {Token: secret, TokenFile: file(secret, 0o600)},
 		"must be set together": {CertFile: file("", 0o600)},
-		"has a password":       {CertFile: file(string(value(pki.NewAuthority("test", time.Now())).Cert), 0o600), KeyFile: file("Proc-Type: 4,ENCRYPTED", 0o600)},
+		"has a password":       {CertFile: file(string(testkit.Must(pki.NewAuthority("test", time.Now())).Cert), 0o600), KeyFile: file("Proc-Type: 4,ENCRYPTED", 0o600)},
 	} {
 		if _, err := discovery.New(discovery.Config{Credentials: c}); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), secret) {
 			t.Errorf("%v, want %q", err, want)

@@ -21,6 +21,7 @@ import (
 
 	"github.com/assent-tx/assent/discovery"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -157,16 +158,6 @@ func ask(t *testing.T, n *discovery.Nodes, key string) string {
 	return string(answer.Body)
 }
 
-func await(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(20 * time.Second); !ok(); {
-		if time.Now().After(deadline) {
-			t.Fatal("timed out waiting for: ", what)
-		}
-		time.Sleep(5 * time.Millisecond)
-	}
-}
-
 // The client learns members and leaders from one node, and routes each request to the leader
 // of its home shard. It follows changes even after all configured nodes are gone.
 func TestRequestsFollowShardLeaders(t *testing.T) {
@@ -196,21 +187,21 @@ func TestRequestsFollowShardLeaders(t *testing.T) {
 	if got := ask(t, n, id(0)); got == "" {
 		t.Error("the request failed when its leader died")
 	}
-	await(t, "the next leader", func() bool { return ask(t, n, id(0)) == "c" })
+	testkit.Await(t, "the next leader", func() bool { return ask(t, n, id(0)) == "c" })
 	// An isolated node's view from an earlier term is ignored.
 	a.set(func() { a.view = cluster("1f", 5, three, "a", "a") })
 	c.set(func() { c.refuse = `{"message":"m","details":[{"reason":"NOT_READY"}]}` })
 	seen := a.asked("/v1/cluster")
-	await(t, "the view is refreshed", func() bool { return ask(t, n, id(0)) == "a" && a.asked("/v1/cluster") > seen })
+	testkit.Await(t, "the view is refreshed", func() bool { return ask(t, n, id(0)) == "a" && a.asked("/v1/cluster") > seen })
 	c.set(func() { c.refuse = "" })
-	await(t, "the later leader is back", func() bool { return ask(t, n, id(0)) == "c" })
+	testkit.Await(t, "the later leader is back", func() bool { return ask(t, n, id(0)) == "c" })
 	// Every node is replaced.
 	d, e := node(t, "d"), node(t, "e")
 	for _, n := range []*fakeNode{a, c, d, e} {
 		n.set(func() { n.view = cluster("1f", 7, []member{{"d", d.URL, "up"}, {"e", e.URL, "up"}}, "d", "e") })
 	}
 	c.set(func() { c.refuse = `{"message":"m","details":[{"reason":"NOT_READY"}]}` }) // forces a refresh now instead of in 30 seconds
-	await(t, "the new members", func() bool { return ask(t, n, id(0)) == "d" && ask(t, n, id(1)) == "e" })
+	testkit.Await(t, "the new members", func() bool { return ask(t, n, id(0)) == "d" && ask(t, n, id(1)) == "e" })
 	a.kill()
 	c.kill()
 	for i := range 10 {
@@ -231,7 +222,7 @@ func TestForwardedResponseRevealsNewLeader(t *testing.T) {
 		of.view = cluster("1f", 5, both, "a")
 	}
 	n := nodes(t, discovery.Config{Endpoints: []string{b.URL}})
-	await(t, "the leader is known", func() bool { return ask(t, n, id(0)) == "a" })
+	testkit.Await(t, "the leader is known", func() bool { return ask(t, n, id(0)) == "a" })
 	for _, of := range []*fakeNode{a, b} {
 		of.set(func() { of.view = cluster("1f", 6, both, "b") })
 	}
@@ -245,7 +236,7 @@ func TestForwardedResponseRevealsNewLeader(t *testing.T) {
 	if got := ask(t, n, id(0)); got != "a, by b" {
 		t.Fatalf("response = %q, want one forwarded by a to b", got)
 	}
-	await(t, "the next leader is known", func() bool { return ask(t, n, id(0)) == "b" })
+	testkit.Await(t, "the next leader is known", func() bool { return ask(t, n, id(0)) == "b" })
 }
 
 // A node of a new cluster may not know its peers' client addresses yet. The client soon
@@ -254,12 +245,14 @@ func TestIncompleteViewIsRefreshedSoon(t *testing.T) {
 	a, b := node(t, "a"), node(t, "b")
 	a.view = cluster("1f", 5, []member{{"a", a.URL, "up"}, {"b", "", "up"}}, "a")
 	n := nodes(t, discovery.Config{Endpoints: []string{a.URL}})
-	await(t, "the cluster is learned", func() bool { return ask(t, n, id(0)) == "a" && len(n.URLs()) == 1 && a.asked("/v1/cluster") > 0 })
+	testkit.Await(t, "the cluster is learned", func() bool {
+		return ask(t, n, id(0)) == "a" && len(n.URLs()) == 1 && a.asked("/v1/cluster") > 0
+	})
 	for _, of := range []*fakeNode{a, b} {
 		of.set(func() { of.view = cluster("1f", 5, []member{{"a", a.URL, "up"}, {"b", b.URL, "up"}}, "a") })
 	}
 	began := time.Now()
-	await(t, "the second node is known", func() bool { return ask(t, n, id(0)) == "a" && len(n.URLs()) == 2 })
+	testkit.Await(t, "the second node is known", func() bool { return ask(t, n, id(0)) == "a" && len(n.URLs()) == 2 })
 	t.Log("known after", time.Since(began).Round(time.Millisecond))
 	a.kill()
 	if got := ask(t, n, id(0)); got != "b" {
@@ -303,7 +296,7 @@ func TestConfiguredNodesAreUsedWithoutClusterRoute(t *testing.T) {
 			t.Fatalf("response from %q, want a", got)
 		}
 	}
-	await(t, "the view is requested", func() bool { return a.asked("/v1/cluster") == 1 })
+	testkit.Await(t, "the view is requested", func() bool { return a.asked("/v1/cluster") == 1 })
 	a.kill()
 	for range 50 {
 		if got := ask(t, n, id(0)); got != "b" {
@@ -327,12 +320,12 @@ func TestLastErrorIsReturnedWhenAllNodesFail(t *testing.T) {
 	if answer, err := n.Do(t.Context(), r); err != nil || answer.Status != 503 || string(answer.Body) != refusal {
 		t.Errorf("got %+v, %v; want the node's 503", answer, err)
 	}
-	await(t, "both take turns", func() bool {
+	testkit.Await(t, "both take turns", func() bool {
 		_, err := n.Do(t.Context(), r)
 		return err != nil
 	})
 	a.set(func() { a.refuse = "" })
-	await(t, "it is back", func() bool { return ask(t, n, "") == "a" })
+	testkit.Await(t, "it is back", func() bool { return ask(t, n, "") == "a" })
 	// A rejection that applies to the whole cluster is returned to the caller.
 	a.set(func() { a.refuse = `{"message":"m","details":[{"reason":"UPGRADE_PENDING"}]}` })
 	if answer, err := n.Do(t.Context(), r); err != nil || answer.Status != 503 {
@@ -364,12 +357,12 @@ func TestShortDeadlinesLeaveHungButNotSlowNode(t *testing.T) {
 		return err == nil
 	}
 	used.set(func() { used.slow = make(chan struct{}) })
-	await(t, "two health probes", func() bool { return succeeds() || used.asked("/readyz") >= 2 })
+	testkit.Await(t, "two health probes", func() bool { return succeeds() || used.asked("/readyz") >= 2 })
 	if spare.asked("/v1/x") > 0 {
 		t.Error("the slow node was abandoned")
 	}
 	used.set(func() { used.hang = make(chan struct{}) })
-	await(t, "a response from the other node", succeeds)
+	testkit.Await(t, "a response from the other node", succeeds)
 }
 
 // An unresponsive node delays only one request, by two seconds. The client keeps waiting for a
@@ -397,7 +390,7 @@ func TestFailoverFromHungButNotSlowNode(t *testing.T) {
 	looked := b.asked("/readyz")
 	answered := make(chan string, 1)
 	go func() { answered <- ask(t, n, "") }()
-	await(t, "two health probes", func() bool { return b.asked("/readyz") >= looked+2 })
+	testkit.Await(t, "two health probes", func() bool { return b.asked("/readyz") >= looked+2 })
 	close(slow)
 	if got := <-answered; got != "b" {
 		t.Errorf("response from %q, want b", got)
@@ -405,7 +398,7 @@ func TestFailoverFromHungButNotSlowNode(t *testing.T) {
 	close(a.hang)
 	a.set(func() { a.hang = nil })
 	b.kill()
-	await(t, "the hung node recovers", func() bool { return ask(t, n, "") == "a" })
+	testkit.Await(t, "the hung node recovers", func() bool { return ask(t, n, "") == "a" })
 }
 
 // A resolver may temporarily return an empty list and no error.
@@ -470,7 +463,7 @@ func TestEndpointsFileIsRereadAfterFailure(t *testing.T) {
 		t.Errorf("response from %q, want an error", got)
 	}
 	write(b.URL + "\n")
-	await(t, "the file is read again", func() bool { return ask(t, n, "") == "b" })
+	testkit.Await(t, "the file is read again", func() bool { return ask(t, n, "") == "b" })
 	if !strings.Contains(n.String(), path) {
 		t.Error(n)
 	}
@@ -505,18 +498,18 @@ func TestRestoredClusterSupersedesOldView(t *testing.T) {
 	after["incarnation"] = 2
 	a.view, b.view = before, before
 	n := nodes(t, discovery.Config{Endpoints: []string{"http://127.0.0.1:1", a.URL}})
-	await(t, "b is known", func() bool { return ask(t, n, id(0)) == "b" })
+	testkit.Await(t, "b is known", func() bool { return ask(t, n, id(0)) == "b" })
 	a.set(func() { a.view = after })
 	b.set(func() { b.view, b.refuse = after, `{"message":"m"}` })
-	await(t, "a leads", func() bool { return ask(t, n, id(0)) == "a" })
+	testkit.Await(t, "a leads", func() bool { return ask(t, n, id(0)) == "a" })
 	b.set(func() { b.refuse = "" })
 	a.set(func() { a.view, a.refuse = before, `{"message":"m"}` })
 	seen := a.asked("/v1/cluster") + b.asked("/v1/cluster")
-	await(t, "the view is refreshed", func() bool {
+	testkit.Await(t, "the view is refreshed", func() bool {
 		return ask(t, n, id(0)) == "b" && a.asked("/v1/cluster")+b.asked("/v1/cluster") > seen
 	})
 	a.set(func() { a.refuse = "" })
-	await(t, "a is still the leader", func() bool { return ask(t, n, id(0)) == "a" })
+	testkit.Await(t, "a is still the leader", func() bool { return ask(t, n, id(0)) == "a" })
 }
 
 func TestInvalidViewsAreIgnored(t *testing.T) {
@@ -528,13 +521,13 @@ func TestInvalidViewsAreIgnored(t *testing.T) {
 		view[key] = value
 		seen := a.asked("/v1/cluster")
 		a.set(func() { a.view = view })
-		await(t, "the view is refreshed", func() bool { return ask(t, n, id(0)) == "a" && a.asked("/v1/cluster") > seen })
+		testkit.Await(t, "the view is refreshed", func() bool { return ask(t, n, id(0)) == "a" && a.asked("/v1/cluster") > seen })
 	}
 	strange := cluster("1f", 5, []member{{"a", "ftp://a", "up"}, {"b", ":", "up"}}, "a", "nobody")
 	strange["placement"] = append(strange["placement"].([]map[string]any), map[string]any{"shard": -1, "leader": "a"}, map[string]any{"shard": 2, "leader": "a"})
 	a.set(func() { a.view = strange })
 	seen := a.asked("/v1/cluster")
-	await(t, "the view is accepted", func() bool { return ask(t, n, id(1)) == "a" && a.asked("/v1/cluster") > seen })
+	testkit.Await(t, "the view is accepted", func() bool { return ask(t, n, id(1)) == "a" && a.asked("/v1/cluster") > seen })
 	for _, key := range []string{"", "x", id(0)[:35], strings.Replace(id(0), "7000", "7zzz", 1)} {
 		if got := ask(t, n, key); got != "a" {
 			t.Errorf("key %q: response from %q, want a", key, got)
@@ -621,7 +614,7 @@ func TestConcurrentRequestsDuringFailures(t *testing.T) {
 	view := cluster("1f", 5, []member{{"a", a.URL, "up"}, {"b", b.URL, "up"}}, "a", "b")
 	a.view, b.view = view, view
 	n := nodes(t, discovery.Config{Endpoints: []string{a.URL}})
-	await(t, "both are known", func() bool { return ask(t, n, id(1)) == "b" })
+	testkit.Await(t, "both are known", func() bool { return ask(t, n, id(1)) == "b" })
 	var all sync.WaitGroup
 	for i := range 8 {
 		all.Go(func() {
@@ -646,7 +639,7 @@ func TestConcurrentRequestsDuringFailures(t *testing.T) {
 	b.set(func() { b.slow = slow })
 	seen := a.asked("/v1/x") + b.asked("/v1/x")
 	go func() { defer close(closing); _ = ask(t, n, "") }()
-	await(t, "requests are in flight", func() bool { return a.asked("/v1/x")+b.asked("/v1/x") > seen })
+	testkit.Await(t, "requests are in flight", func() bool { return a.asked("/v1/x")+b.asked("/v1/x") > seen })
 	n.Close()
 	close(slow)
 	<-closing

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // alone returns the view of a single-node cluster.
@@ -122,7 +123,7 @@ func TestEndpointsOfTwoClustersAreRejected(t *testing.T) {
 			t.Error("one of them was sent a request")
 		}
 		write(b.URL)
-		await(t, "requests succeed again", func() bool { return ask(t, n, "") == "b" })
+		testkit.Await(t, "requests succeed again", func() bool { return ask(t, n, "") == "b" })
 	})
 }
 
@@ -155,7 +156,7 @@ func TestReplacementClusterGetsOnlyNewTransactions(t *testing.T) {
 		if got := ask(t, n, ""); got != "a" {
 			t.Errorf("response from %q, want a", got)
 		}
-		await(t, "new transactions succeed", func() bool { return ask(t, n, newID()) == "a" }) // requires an id from a later millisecond
+		testkit.Await(t, "new transactions succeed", func() bool { return ask(t, n, newID()) == "a" }) // requires an id from a later millisecond
 		if n.Cluster() != "2e" {
 			t.Error(n.Cluster())
 		}
@@ -191,7 +192,7 @@ func TestInFlightRequestIsNotSentToReplacementCluster(t *testing.T) {
 		t.Fatalf("response from %q, want a", got)
 	}
 	last := newID()
-	await(t, "another millisecond", func() bool { return newID() != last })
+	testkit.Await(t, "another millisecond", func() bool { return newID() != last })
 	a.set(func() { a.slow = make(chan struct{}) })
 	out, asked := newID(), a.asked("/v1/x")
 	ended := make(chan error, 1)
@@ -199,7 +200,7 @@ func TestInFlightRequestIsNotSentToReplacementCluster(t *testing.T) {
 		_, err := do(t, n, discovery.Request{Key: out})
 		ended <- err
 	}()
-	await(t, "the request is in flight", func() bool { return a.asked("/v1/x") > asked })
+	testkit.Await(t, "the request is in flight", func() bool { return a.asked("/v1/x") > asked })
 	a.set(func() { a.slow, a.view = nil, alone("2e", a) })
 	if got := ask(t, n, ""); got != "a" || n.Cluster() != "2e" {
 		t.Fatalf("response from %q in cluster %s, want a in 2e", got, n.Cluster())

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // resolver blocks each lookup until the test supplies its result.
@@ -64,9 +65,9 @@ func TestSlowLookupIsSharedAndCached(t *testing.T) {
 	}
 	r.mu.Unlock()
 	go func() { r.answer <- []string{"127.0.0.22"} }() // completes the next lookup, which may not have started yet
-	await(t, "the new address", func() bool { return find(t.Context()) == "127.0.0.22" })
+	testkit.Await(t, "the new address", func() bool { return find(t.Context()) == "127.0.0.22" })
 	close(r.answer)
-	await(t, "a look-up that fails", func() bool {
+	testkit.Await(t, "a look-up that fails", func() bool {
 		_, err := n.Addresses(t.Context(), "n2.test")
 		return err != nil
 	})

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -256,11 +257,9 @@ func forgottenActions(t *testing.T, in *hotel) {
 	act(t, h, late, "book/undo", `{"payload":"Eve","result":null}`, 200)
 	bookings(t, db, 1)
 	act(t, h, next, "book/do", `"Bob"`, 200, "Assent-Shard", "0", "Assent-Shards", "1", "Assent-Forgotten-Below", floorID(now+2))
-	for end := time.Now().Add(deadline); one(t, db, `SELECT count(*) FROM assent_action`) != 1; time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("the rows of forgotten actions are still there")
-		}
-	}
+	testkit.Await(t, "the rows of forgotten actions are deleted", func() bool {
+		return one(t, db, `SELECT count(*) FROM assent_action`) == 1
+	})
 	bookings(t, db, 2)
 	other := in.start(t, in.open(t), in.rooms()).Handler() // has received no watermark
 	for _, h := range []http.Handler{h, other} {

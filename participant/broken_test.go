@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -70,7 +71,7 @@ func TestBrokenPooledConnectionsFailNoCall(t *testing.T) {
 	restart := func() {
 		conns := make([]*sql.Conn, idle)
 		for i := range conns {
-			conns[i] = must(db.Conn(t.Context()))(t)
+			conns[i] = testkit.Value(db.Conn(t.Context()))(t)
 		}
 		for _, c := range conns {
 			c.Close()

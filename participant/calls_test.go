@@ -40,13 +40,3 @@ func one(t *testing.T, db *sql.DB, query string, args ...any) (n int) {
 }
 
 func debit(account string) string { return fmt.Sprintf(`{"account":%q,"amount":-1}`, account) }
-
-func must[T any](v T, err error) func(*testing.T) T {
-	return func(t *testing.T) T {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return v
-	}
-}

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -260,12 +261,7 @@ func TestOpenBranchExpires(t *testing.T) {
 
 func eventuallyClosed(t *testing.T, p *participant.Participant) {
 	t.Helper()
-	for end := time.Now().Add(deadline); p.OpenBranches() > 0; {
-		if time.Now().After(end) {
-			t.Fatal("branches stay open")
-		}
-		time.Sleep(time.Millisecond)
-	}
+	testkit.Await(t, "all branches are closed", func() bool { return p.OpenBranches() == 0 })
 }
 
 // Work does not count as idle time.

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -13,11 +14,9 @@ func forgotten(t *testing.T, p *participant.Participant, db *sql.DB, herald *par
 	t.Helper()
 	herald.ForgottenBelow = below
 	vote(t, p, herald, "yes")
-	for end := time.Now().Add(deadline); one(t, db, `SELECT count(*) FROM assent_outcome WHERE txn = '`+row+`'`) > 0; time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("the row of a forgotten transaction was not deleted")
-		}
-	}
+	testkit.Await(t, "the row of a forgotten transaction is deleted", func() bool {
+		return one(t, db, `SELECT count(*) FROM assent_outcome WHERE txn = '`+row+`'`) == 0
+	})
 }
 
 // When two services share a database, one service's watermark does not apply to the other's branches, even

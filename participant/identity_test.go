@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -221,12 +222,10 @@ func TestIdentityIsRegisteredAfterUpgrade(t *testing.T) {
 	}()
 	until := func(what string, done func() bool) {
 		t.Helper()
-		for met := false; !met; time.Sleep(time.Millisecond) {
-			if ctx.Err() != nil {
-				t.Fatal("never: " + what)
-			}
+		testkit.AwaitContext(ctx, t, what, func() (met bool) {
 			f.set(func() { met = done() })
-		}
+			return met
+		})
 	}
 	until("the service is registered without its identity, and keeps retrying", func() bool { return f.body != nil && len(f.puts) > 4 })
 	f.set(func() {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -94,7 +95,7 @@ func TestPrepareOfARestoredClusterFencesOlderActions(t *testing.T) {
 	if err := do(); err != nil {
 		t.Fatal(err)
 	}
-	must(p.Prepare(t.Context(), asOf(prepareCall(id(2000), `1`), eraCluster, "00000002")))(t)
+	testkit.Value(p.Prepare(t.Context(), asOf(prepareCall(id(2000), `1`), eraCluster, "00000002")))(t)
 	if err := do(); !errors.Is(err, participant.ErrStale) {
 		t.Errorf("an action of the replaced incarnation: error = %v, want ErrStale", err)
 	}

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -53,11 +54,9 @@ func marked(t *testing.T, in *hotel) {
 	bookings(t, db, 1)
 	// A long-delayed client cannot commit even after the stored refusal has been deleted.
 	act(t, h, id(now+9), "sold/do", `null`, 422, "Assent-Shard", "0", "Assent-Shards", "1", "Assent-Forgotten-Below", floorID(now+5))
-	for end := time.Now().Add(deadline); one(t, db, `SELECT count(*) FROM assent_action`) != 1; time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("the rows of forgotten transactions are still there")
-		}
-	}
+	testkit.Await(t, "the rows of forgotten transactions are deleted", func() bool {
+		return one(t, db, `SELECT count(*) FROM assent_action`) == 1
+	})
 	if err := sell(failed, true); !errors.Is(err, participant.ErrEnded) {
 		t.Errorf("a forgotten transaction was marked: %v", err)
 	}

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/test/support/mysqltest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -96,7 +97,7 @@ func testXASettingsChanged(t *testing.T, s *mysqltest.Server) {
 		if o, err := p.Finish(t.Context(), of(finishCall(earlier, participant.PhaseRollback))); !strings.Contains(fmt.Sprint(err), setting+"=0") {
 			t.Errorf("rollback with %s=0: %q, %v", setting, o, err)
 		}
-		must(db.Exec(`SELECT * FROM assent_outcome FOR UPDATE NOWAIT`))(t)
+		testkit.Value(db.Exec(`SELECT * FROM assent_outcome FOR UPDATE NOWAIT`))(t)
 		mustSQL(t, s, "", "SET GLOBAL "+setting+" = 1")
 		finish(t, p, earlier, participant.PhaseRollback, participant.OutcomeRolledBack)
 	}

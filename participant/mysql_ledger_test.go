@@ -6,16 +6,16 @@ import (
 	"database/sql"
 	"encoding/json"
 	"errors"
+	"io"
 	"log/slog"
 	"net"
-	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/go-sql-driver/mysql"
 
 	"github.com/assent-tx/assent/internal/test/support/mysqltest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -121,26 +121,8 @@ func eachMySQLDialect(t *testing.T, run func(t *testing.T, xa bool)) {
 	t.Run("xa", func(t *testing.T) { run(t, true) })
 }
 
-// logRecorder collects a participant's log.
-type logRecorder struct {
-	mu   sync.Mutex
-	text strings.Builder
-}
-
-func (l *logRecorder) Write(b []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(b)
-}
-
-func (l *logRecorder) install(c *participant.Config) {
-	c.Logger = slog.New(slog.NewTextHandler(l, nil))
-}
-
-func (l *logRecorder) contains(text string) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return strings.Contains(l.text.String(), text)
+func withLog(w io.Writer) func(*participant.Config) {
+	return func(c *participant.Config) { c.Logger = slog.New(slog.NewTextHandler(w, nil)) }
 }
 
 // openIntercepted returns a pool that calls write with each outgoing packet, instead of sending the packet
@@ -202,10 +184,8 @@ func retryCall[T any](t *testing.T, call func(context.Context, *participant.Call
 // awaitCount waits until a query returns want.
 func awaitCount(t *testing.T, db *sql.DB, want int, query string, args ...any) {
 	t.Helper()
-	for end := time.Now().Add(deadline); one(t, db, query, args...) != want; time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("%s: got %d, want %d", query, one(t, db, query, args...), want)
-		}
+	if !testkit.Poll(func() bool { return one(t, db, query, args...) == want }) {
+		t.Fatalf("%s: got %d, want %d", query, one(t, db, query, args...), want)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"net"
 	"strconv"
 	"strings"
@@ -18,6 +19,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/test/support/mysqltest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -79,11 +81,7 @@ func testXATakeover(t *testing.T, s *mysqltest.Server) {
 	finish(t, second, a, participant.PhaseCommit, participant.OutcomeCommitted)
 	finish(t, second, b, participant.PhaseRollback, participant.OutcomeRolledBack)
 	expectCount(t, db, 1, `SELECT count(*) FROM entry`)
-	for end := time.Now().Add(deadline); first.XAStats().HeldConnections > 0; time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("the first process still holds connections")
-		}
-	}
+	testkit.Await(t, "the first process releases its connections", func() bool { return first.XAStats().HeldConnections == 0 })
 	finish(t, first, a, participant.PhaseCommit, participant.OutcomeCommitted)
 	vote(t, first, prepareCall(b, debit("b")), "no")
 }
@@ -336,7 +334,7 @@ func testXACutConnections(t *testing.T, s *mysqltest.Server) {
 		)
 		for range workers {
 			last := new(preparingConn)
-			p := start(t, openIntercepted(t, s, name, last.write), withMySQL(true, new(logRecorder).install))
+			p := start(t, openIntercepted(t, s, name, last.write), withMySQL(true, withLog(io.Discard)))
 			running.Go(func() {
 				defer p.Close()
 				for attempts.Add(1) <= int64(*xaAttempts) && !t.Failed() {

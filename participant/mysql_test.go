@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/test/support/mysqltest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 	"github.com/assent-tx/assent/rm/rmtest"
 )
@@ -292,20 +293,20 @@ func testMySQLExample(t *testing.T, s *mysqltest.Server) {
 func testMySQLNonTransactional(t *testing.T, s *mysqltest.Server) {
 	eachMySQLDialect(t, func(t *testing.T, xa bool) {
 		name := s.Database(t, `CREATE TABLE legacy (n INT) ENGINE = MyISAM`)
-		db, log := s.Open(t, name), new(logRecorder)
-		p := start(t, db, withMySQL(xa, log.install, withWork(func(ctx context.Context, tx *sql.Tx, _ participant.Branch) ([]json.RawMessage, error) {
+		db, log := s.Open(t, name), new(testkit.LogBuffer)
+		p := start(t, db, withMySQL(xa, withLog(log), withWork(func(ctx context.Context, tx *sql.Tx, _ participant.Branch) ([]json.RawMessage, error) {
 			if _, err := tx.ExecContext(ctx, `INSERT INTO legacy VALUES (1)`); err != nil { // MySQL 9 rejects it
 				return nil, participant.No("not transactional")
 			}
 			return nil, nil
 		})))
-		if !log.contains("legacy (MyISAM)") {
+		if !log.Contains("legacy (MyISAM)") {
 			t.Error("no warning at startup")
 		}
 		if v := vote(t, p, prepareCall(newID(), "1"), "no"); !strings.Contains(v.Reason, "not transactional") {
 			t.Errorf("reason %q", v.Reason)
 		}
-		if written, logged := one(t, db, `SELECT count(*) FROM legacy`) > 0, log.contains("rollback was incomplete"); written != logged {
+		if written, logged := one(t, db, `SELECT count(*) FROM legacy`) > 0, log.Contains("rollback was incomplete"); written != logged {
 			t.Errorf("the write persisted: %t; logged: %t", written, logged)
 		}
 		p.Close()
@@ -491,10 +492,10 @@ func testMySQLUnsafeSettings(t *testing.T, s *mysqltest.Server) {
 }
 
 func testMySQLServerChange(t *testing.T, s *mysqltest.Server) {
-	name, log := mysqlLedgerDatabase(t, s), new(logRecorder)
+	name, log := mysqlLedgerDatabase(t, s), new(testkit.LogBuffer)
 	start(t, s.Open(t, name), withMySQL(true)).Close()
-	p := start(t, s.Open(t, name), withMySQL(true, log.install))
-	if p.XAStats().ServerChanges != 0 || log.contains("another server") {
+	p := start(t, s.Open(t, name), withMySQL(true, withLog(log)))
+	if p.XAStats().ServerChanges != 0 || log.Contains("another server") {
 		t.Error("an alarm without a change")
 	}
 	if s.MariaDB {
@@ -507,7 +508,7 @@ func testMySQLServerChange(t *testing.T, s *mysqltest.Server) {
 			t.Fatal(err)
 		}
 	}
-	if stats := p.XAStats(); stats.ServerChanges != 1 || !log.contains("another server") {
+	if stats := p.XAStats(); stats.ServerChanges != 1 || !log.Contains("another server") {
 		t.Errorf("no alarm, or more than one: %+v", stats)
 	}
 }

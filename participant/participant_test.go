@@ -21,6 +21,7 @@ import (
 
 	"github.com/assent-tx/assent/discovery"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -267,13 +268,11 @@ func TestForgottenRowsAreDeletedAndInDoubtOnesStay(t *testing.T) {
 	// call that carried the watermark, and the other shard's row.
 	const want = 12 + 10 + 1 + 1
 	var left int
-	for end := time.Now().Add(deadline); left != want; time.Sleep(time.Millisecond) {
-		if err := db.QueryRow(`SELECT COUNT(*) FROM assent_outcome`).Scan(&left); err != nil {
-			t.Fatal(err)
-		}
-		if time.Now().After(end) {
-			t.Fatalf("%d rows left, want %d", left, want)
-		}
+	if !testkit.Poll(func() bool {
+		testkit.NoError(t, db.QueryRow(`SELECT COUNT(*) FROM assent_outcome`).Scan(&left))
+		return left == want
+	}) {
+		t.Fatalf("%d rows left, want %d", left, want)
 	}
 	if list, err := p.InDoubt(ctx, "", 0, 1000); err != nil || len(list) != 13 {
 		t.Errorf("%d in doubt, %v", len(list), err)

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -21,10 +21,10 @@ func rollbackOvertaken(t *testing.T, s *postgres) {
 		c.Isolation, c.LockTimeout = sql.LevelReadCommitted, deadline
 	}
 	first, second := start(t, db, configure), start(t, db, configure)
-	must(db.Exec(`CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_advisory_xact_lock(54321); RETURN NULL; END';
+	testkit.Value(db.Exec(`CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_advisory_xact_lock(54321); RETURN NULL; END';
 		CREATE TRIGGER hold AFTER UPDATE ON assent_outcome EXECUTE FUNCTION hold()`))(t)
-	gate := must(db.Begin())(t)
-	must(gate.Exec(`SELECT pg_advisory_xact_lock(54321)`))(t)
+	gate := testkit.Value(db.Begin())(t)
+	testkit.Value(gate.Exec(`SELECT pg_advisory_xact_lock(54321)`))(t)
 
 	transaction := id(1)
 	var rollback sync.WaitGroup
@@ -36,11 +36,7 @@ func rollbackOvertaken(t *testing.T, s *postgres) {
 		}
 	})
 	const waiting = `SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND objid = 54321 AND NOT granted`
-	for end := time.Now().Add(deadline); one(t, db, waiting) == 0; time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("the rollback has not reached the trigger")
-		}
-	}
+	testkit.Await(t, "the rollback reaches the trigger", func() bool { return one(t, db, waiting) != 0 })
 	vote(t, second, prepareCall(transaction, `1`), "yes")
 }
 
@@ -53,9 +49,9 @@ func lockedRowOfAnEndedBranch(t *testing.T, s *postgres) {
 	c := of(prepareCall(id(1), `"a"`))
 	c.Phase = participant.PhaseExecute
 	finish(t, p, c.Transaction, participant.PhaseRollback, participant.OutcomeRolledBack)
-	lock := must(openPostgres(t, dsn).Begin())(t)
+	lock := testkit.Value(openPostgres(t, dsn).Begin())(t)
 	defer func() { _ = lock.Rollback() }()
-	must(lock.Exec(`SELECT FROM assent_outcome FOR UPDATE`))(t)
+	testkit.Value(lock.Exec(`SELECT FROM assent_outcome FOR UPDATE`))(t)
 	if _, err := p.Execute(t.Context(), c); err == nil || !strings.Contains(err.Error(), "a lock was not granted in time") {
 		t.Errorf("error = %v, want a lock timeout", err)
 	}

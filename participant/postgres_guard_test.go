@@ -11,8 +11,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-	"time"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -238,9 +238,7 @@ func testCommitOvertakesWaitingWork(t *testing.T, s *postgres) {
 
 func awaitLockWaiters(t *testing.T, db *sql.DB, n int) {
 	t.Helper()
-	for end := time.Now().Add(deadline); one(t, db, `SELECT count(*) FROM pg_locks WHERE relation = 'entry'::regclass AND NOT granted`) < n; time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("fewer than %d sessions wait for the lock", n)
-		}
-	}
+	testkit.Await(t, fmt.Sprint(n, " sessions wait for the lock"), func() bool {
+		return one(t, db, `SELECT count(*) FROM pg_locks WHERE relation = 'entry'::regclass AND NOT granted`) >= n
+	})
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -19,7 +20,7 @@ func TestPostgreSQLWithEscapedBytes(t *testing.T) {
 			for range 2 { // the repeated call reads the row
 				vote(t, p, call, "yes")
 			}
-			if list := must(p.InDoubt(t.Context(), "", 0, 10))(t); len(list) != 1 {
+			if list := testkit.Value(p.InDoubt(t.Context(), "", 0, 10))(t); len(list) != 1 {
 				t.Errorf("in doubt: %+v; want one branch", list)
 			}
 			finish(t, p, call.Transaction, participant.PhaseCommit, participant.OutcomeCommitted)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -29,16 +30,7 @@ func handlerOnPostgres(c *participant.Config) {
 func execAll(t *testing.T, db *sql.DB, statements ...string) {
 	t.Helper()
 	for _, statement := range statements {
-		must(db.Exec(statement))(t)
-	}
-}
-
-func until(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !holds(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("timed out waiting until " + what)
-		}
+		testkit.Value(db.Exec(statement))(t)
 	}
 }
 
@@ -64,7 +56,7 @@ func plansOfAnEmptyTable(t *testing.T, s *postgres) {
 			for range 2 {
 				finish(t, p, tx, participant.PhaseCommit, participant.OutcomeCommitted)
 			}
-			must(p.Status(t.Context(), finishCall(tx, participant.PhaseStatus)))(t)
+			testkit.Value(p.Status(t.Context(), finishCall(tx, participant.PhaseStatus)))(t)
 		}
 	}
 	execAll(t, db, `VACUUM ANALYZE assent_outcome`)
@@ -84,7 +76,7 @@ const (
 
 func wantInDoubt(t *testing.T, p *participant.Participant, want int) {
 	t.Helper()
-	if list := must(p.InDoubt(t.Context(), "", 0, 10))(t); len(list) != want {
+	if list := testkit.Value(p.InDoubt(t.Context(), "", 0, 10))(t); len(list) != want {
 		t.Fatalf("in doubt: %v, want %d branches", list, want)
 	}
 }
@@ -99,22 +91,22 @@ func lateIndex(t *testing.T, s *postgres) {
 
 	// The build waits for this writer, and must not block others meanwhile. The build's first attempt is
 	// then interrupted.
-	writer := must(db.Begin())(t)
-	must(writer.Exec(`LOCK assent_outcome IN ROW EXCLUSIVE MODE`))(t)
+	writer := testkit.Value(db.Begin())(t)
+	testkit.Value(writer.Exec(`LOCK assent_outcome IN ROW EXCLUSIVE MODE`))(t)
 	const building = `FROM pg_stat_activity WHERE query LIKE 'CREATE INDEX%' AND wait_event_type = 'Lock'`
-	until(t, "the build waits", func() bool {
+	testkit.Await(t, "the build waits", func() bool {
 		wantInDoubt(t, p, 1)
 		return one(t, db, `SELECT count(*) `+building) == 1
 	})
 	vote(t, p, prepareCall(id(now+1), `1`), "yes")
 	p.Close()
-	until(t, "the build has ended", func() bool { return one(t, db, `SELECT count(pg_terminate_backend(pid)) `+building) == 0 })
+	testkit.Await(t, "the build has ended", func() bool { return one(t, db, `SELECT count(pg_terminate_backend(pid)) `+building) == 0 })
 	if err := writer.Rollback(); err != nil {
 		t.Fatal(err)
 	}
 
 	p = start(t, db, handlerOnPostgres)
-	until(t, "the index is valid", func() bool {
+	testkit.Await(t, "the index is valid", func() bool {
 		wantInDoubt(t, p, 2)
 		return one(t, db, validIndex) == 1
 	})
@@ -148,7 +140,7 @@ func lateIndexDenied(t *testing.T, s *postgres) {
 		c.Logger = slog.New(slog.NewTextHandler(log, nil))
 	})
 	vote(t, p, prepareCall(id(time.Now().UnixMilli()), `1`), "yes")
-	until(t, "there is a warning", func() bool {
+	testkit.Await(t, "there is a warning", func() bool {
 		wantInDoubt(t, p, 1)
 		return len(log) > 0
 	})
@@ -173,7 +165,7 @@ func cleanupWithoutStatistics(t *testing.T, s *postgres) {
 	herald := prepareCall(id(now), `1`)
 	herald.ForgottenBelow = floorID(now)
 	vote(t, p, herald, "yes")
-	until(t, "the last row is deleted", func() bool {
+	testkit.Await(t, "the last row is deleted", func() bool {
 		const last = `SELECT ` + pgtest.OldID + ` FROM (VALUES ($1::int)) last (n)`
 		return one(t, db, `SELECT count(*) FROM assent_outcome WHERE txn = (`+last+`)`, rows) == 0
 	})

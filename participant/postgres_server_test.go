@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -88,7 +89,7 @@ func foreignPrepared(t *testing.T, s *postgres) {
 	var got []string
 	var last participant.InDoubt
 	for {
-		page := must(p.InDoubt(t.Context(), last.Transaction, last.Branch, 2))(t)
+		page := testkit.Value(p.InDoubt(t.Context(), last.Transaction, last.Branch, 2))(t)
 		if len(page) == 0 {
 			break
 		}
@@ -130,12 +131,12 @@ func notMixed(t *testing.T, s *postgres) {
 		if err := refusal(t, db, ways[other[way]]); !strings.Contains(err, "until they have ended") {
 			t.Errorf("%s beside %s: %s", other[way], way, err)
 		}
-		for _, b := range must(p.InDoubt(t.Context(), "", 0, 10))(t) {
+		for _, b := range testkit.Value(p.InDoubt(t.Context(), "", 0, 10))(t) {
 			finish(t, p, b.Transaction, participant.PhaseCommit, participant.OutcomeCommitted)
 		}
 		q := start(t, db, ways[other[way]])
 		vote(t, q, prepareCall(id(2), debit("a")), "yes")
-		for _, b := range must(q.InDoubt(t.Context(), "", 0, 10))(t) {
+		for _, b := range testkit.Value(q.InDoubt(t.Context(), "", 0, 10))(t) {
 			finish(t, q, b.Transaction, participant.PhaseCommit, participant.OutcomeCommitted)
 		}
 		if n := one(t, db, `SELECT count(*) FROM entry`); n != 2 {
@@ -194,15 +195,7 @@ func killed(t *testing.T, s *postgres) {
 				for i, q := range []*participant.Participant{p, p, fresh, fresh} {
 					retry := func(f func() error) {
 						t.Helper()
-						for end := time.Now().Add(deadline); ; time.Sleep(time.Millisecond) {
-							err := f()
-							if err == nil {
-								return
-							}
-							if time.Now().After(end) {
-								t.Fatal(err)
-							}
-						}
+						testkit.Eventually(t, f)
 					}
 					if i > 0 {
 						retry(func() error { // dead connections of the pool fail once each

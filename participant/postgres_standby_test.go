@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -185,15 +186,13 @@ func TestFailoverUsesTheNewPrimaryAndNeverAStandby(t *testing.T) {
 					}
 				}
 			}
-			for end := time.Now().Add(deadline); ; time.Sleep(time.Millisecond) {
+			testkit.Eventually(t, func() error {
 				o, err := p.finds.Finish(t.Context(), of(finishCall(p.tx, participant.PhaseCommit)))
-				if err == nil && o == participant.OutcomeCommitted {
-					break
+				if err == nil && o != participant.OutcomeCommitted {
+					t.Fatalf("commit: %s", o)
 				}
-				if err == nil || time.Now().After(end) {
-					t.Fatalf("commit: %s, %v", o, err)
-				}
-			}
+				return err
+			})
 			vote(t, p.finds, prepareCall(id(2), debit("b")), "yes")
 		})
 	}

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -127,7 +128,7 @@ func serializationFailures(t *testing.T, s *postgres) {
 		if way != "prepare" {
 			return
 		}
-		for _, b := range must(p.InDoubt(t.Context(), "", 0, 10))(t) {
+		for _, b := range testkit.Value(p.InDoubt(t.Context(), "", 0, 10))(t) {
 			finish(t, p, b.Transaction, participant.PhaseCommit, participant.OutcomeCommitted)
 		}
 		tries, disturbed = 0, 1000
@@ -251,12 +252,9 @@ func olderState(t *testing.T, s *postgres) {
 
 func (s *postgres) someoneWaits(t *testing.T, db *sql.DB) {
 	t.Helper()
-	for end := time.Now().Add(deadline); one(t, db, `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'`) == 0; {
-		if time.Now().After(end) {
-			t.Fatal("no session is waiting for a lock")
-		}
-		time.Sleep(time.Millisecond)
-	}
+	testkit.Await(t, "a session waits for a lock", func() bool {
+		return one(t, db, `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'`) != 0
+	})
 }
 
 // A tombstone is deleted after a late prepare takes its snapshot, but before it looks up the
@@ -295,12 +293,9 @@ func forgottenBehindSnapshot(t *testing.T, s *postgres) {
 			herald := prepareCall(id(5000), `1`)
 			herald.ForgottenBelow = floorID(4000)
 			vote(t, heard, herald, "yes")
-			for end := time.Now().Add(deadline); one(t, db, `SELECT count(*) FROM assent_watermark WHERE forgotten = $1 AND shards = 1`, floorID(4000)) == 0; {
-				if time.Now().After(end) {
-					t.Fatal("the watermark did not advance")
-				}
-				time.Sleep(time.Millisecond)
-			}
+			testkit.Await(t, "the watermark advances", func() bool {
+				return one(t, db, `SELECT count(*) FROM assent_watermark WHERE forgotten = $1 AND shards = 1`, floorID(4000)) != 0
+			})
 			if err := lock.Rollback(); err != nil {
 				t.Fatal(err)
 			}
@@ -345,10 +340,8 @@ func forgetting(t *testing.T, s *postgres) {
 		if way == "reserve" {
 			want += held
 		}
-		for end := time.Now().Add(deadline); one(t, db, `SELECT count(*) FROM assent_outcome`) != want; time.Sleep(time.Millisecond) {
-			if time.Now().After(end) {
-				t.Fatalf("%d rows, want %d", one(t, db, `SELECT count(*) FROM assent_outcome`), want)
-			}
+		if !testkit.Poll(func() bool { return one(t, db, `SELECT count(*) FROM assent_outcome`) == want }) {
+			t.Fatalf("%d rows, want %d", one(t, db, `SELECT count(*) FROM assent_outcome`), want)
 		}
 		list, err := p.InDoubt(t.Context(), "", 0, n)
 		if err != nil || len(list) != held {

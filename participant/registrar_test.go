@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -78,14 +79,10 @@ func (f *instanceRegistry) locked(do func()) {
 
 func (f *instanceRegistry) await(t *testing.T, what string, condition func() bool) {
 	t.Helper()
-	for end, met := time.Now().Add(time.Minute), false; ; time.Sleep(time.Millisecond) {
-		if f.locked(func() { met = condition() }); met {
-			return
-		}
-		if time.Now().After(end) {
-			t.Fatalf("timed out waiting until %s", what)
-		}
-	}
+	testkit.Await(t, what, func() (met bool) {
+		f.locked(func() { met = condition() })
+		return met
+	})
 }
 
 // run starts a registrar. stop returns once it has stopped.

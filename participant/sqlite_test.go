@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -76,16 +77,14 @@ func TestStartWaitsForLongWrite(t *testing.T) {
 		}
 		started <- err
 	}()
-	for end := time.Now().Add(2 * deadline); db.Stats().MaxIdleClosed < 60; time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("New did not retry")
-		}
+	testkit.Await(t, "New retries", func() bool {
 		select {
 		case err := <-started:
 			t.Fatalf("New did not wait: %v", err)
 		default:
 		}
-	}
+		return db.Stats().MaxIdleClosed >= 60
+	})
 	if err := held.Commit(); err != nil {
 		t.Fatal(err)
 	}

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/signature"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 	"github.com/assent-tx/assent/rm/rmtest"
 )
@@ -107,13 +108,6 @@ func TestKeyFileFromEnvironmentIsReloaded(t *testing.T) {
 		signature.Sign(r.Header, []signature.Key{key}, signature.InDoubt, time.Now(), nil)
 		return statusAt(h, r) == 200
 	}
-	await := func(what string, so func() bool) {
-		for end := time.Now().Add(time.Minute); !so(); time.Sleep(5 * time.Millisecond) {
-			if time.Now().After(end) {
-				t.Fatal(what)
-			}
-		}
-	}
 	db := openLedger(t, ledgerFile(t))
 	other := struct{ participant.Resource }{start(t, db, nil)}
 	t.Setenv("ASSENT_SERVICE_KEY_FILE", file)
@@ -127,14 +121,14 @@ func TestKeyFileFromEnvironmentIsReloaded(t *testing.T) {
 	var logged bytes.Buffer
 	h := participant.NewHandler("ledger", other, participant.Limits{}, slog.New(slog.NewTextHandler(&logged, nil)))
 	write("")
-	await("the empty file was not logged", func() bool {
+	testkit.Await(t, "the empty file is logged", func() bool {
 		if !lists(h, old) || lists(h, next) {
 			t.Fatal("the last valid key did not stay in use")
 		}
 		return strings.Contains(logged.String(), "holds 0 keys")
 	})
 	write(next.Text())
-	await("the key is not replaced", func() bool { return lists(h, next) && !lists(h, old) })
+	testkit.Await(t, "the key is replaced", func() bool { return lists(h, next) && !lists(h, old) })
 }
 
 // quotingError is a database error whose message quotes row data.

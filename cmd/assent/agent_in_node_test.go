@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/freeport"
 	"github.com/assent-tx/assent/participant"
 )
@@ -83,7 +84,7 @@ func TestAgentInNodeIsRetried(t *testing.T) {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	done, logged := make(chan int, 1), &logBuffer{}
+	done, logged := make(chan int, 1), &testkit.LogBuffer{}
 	go func() {
 		args := []string{"serve", "--config", file, "--data", t.TempDir(), "--http", address, "--grpc", ""}
 		done <- runWith(ctx, args, &streams{strings.NewReader(""), io.Discard, logged}, append(slices.Clone(databases), kind))
@@ -92,33 +93,18 @@ func TestAgentInNodeIsRetried(t *testing.T) {
 	defer http.DefaultClient.CloseIdleConnections()
 	awaitLog := func(text string, n int) {
 		t.Helper()
-		for end := time.Now().Add(time.Minute); strings.Count(logged.String(), text) < n; time.Sleep(5 * time.Millisecond) {
-			if time.Now().After(end) {
-				t.Fatalf("the log does not have %q %d times:\n%s", text, n, logged)
-			}
+		if !testkit.Poll(func() bool { return strings.Count(logged.String(), text) >= n }) {
+			t.Fatalf("the log does not have %q %d times:\n%s", text, n, logged)
 		}
 	}
 	reportedDown := func() bool {
 		t.Helper()
-		response, err := http.Get("http://" + address + "/metrics")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer response.Body.Close()
-		text, err := io.ReadAll(response.Body)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return strings.Contains(string(text), `assent_node_agent_down_seconds{service="fruit"}`)
+		return strings.Contains(testkit.Get(t, "http://"+address+"/metrics"), `assent_node_agent_down_seconds{service="fruit"}`)
 	}
 	statusOf := func(path string) int {
 		t.Helper()
-		response, err := http.Get("http://" + address + path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer response.Body.Close()
-		return response.StatusCode
+		status, _ := testkit.Send(t.Context(), t, http.MethodGet, "http://"+address+path, "")
+		return status
 	}
 	expectGate := func(when string, want int) {
 		t.Helper()

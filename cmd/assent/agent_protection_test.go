@@ -15,18 +15,13 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/freeport"
 )
 
 // One agent is in a secure node's process and needs no settings. Another runs by itself, at first with
 // a wrong key.
 func TestAgentsAuthenticateWithASecureNode(t *testing.T) {
-	check := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	succeed := func(args ...string) string {
 		t.Helper()
 		code, out, errText := assent(t, "", args...)
@@ -38,15 +33,13 @@ func TestAgentsAuthenticateWithASecureNode(t *testing.T) {
 	kind, tallies := tallyKind("fruit", "nuts")
 	await := func(want string, text func() string) {
 		t.Helper()
-		for end := time.Now().Add(time.Minute); !strings.Contains(text(), want); time.Sleep(10 * time.Millisecond) {
-			if time.Now().After(end) {
-				t.Fatalf("no %s in:\n%s", want, text())
-			}
+		if !testkit.Poll(func() bool { return strings.Contains(text(), want) }) {
+			t.Fatalf("no %s in:\n%s", want, text())
 		}
 	}
 	start := func(args ...string) (agentURL string) {
 		ctx, cancel := context.WithCancel(context.Background())
-		done, logged := make(chan int, 1), &logBuffer{}
+		done, logged := make(chan int, 1), &testkit.LogBuffer{}
 		go func() {
 			done <- runWith(ctx, args, &streams{strings.NewReader(""), io.Discard, logged}, append(slices.Clone(databases), kind))
 		}()
@@ -56,35 +49,35 @@ func TestAgentsAuthenticateWithASecureNode(t *testing.T) {
 	}
 	dir := t.TempDir()
 	address, err := freeport.Address()
-	check(err)
+	testkit.NoError(t, err)
 	var made struct{ Token string }
-	check(json.Unmarshal([]byte(succeed("secure", "init", dir, "--nodes", "n1="+address, "--json")), &made))
+	testkit.NoError(t, json.Unmarshal([]byte(succeed("secure", "init", dir, "--nodes", "n1="+address, "--json")), &made))
 	settings, signing, ca := filepath.Join(dir, "n1", settingsFile), filepath.Join(dir, "n1", signingKeysFile), filepath.Join(dir, "ca.pem")
 	text, err := os.ReadFile(settings)
-	check(err)
+	testkit.NoError(t, err)
 	text = append(text, "agents:\n- tally: {service: fruit, dsn: fruit}\n"...)
-	check(os.WriteFile(settings, []byte(strings.Replace(string(text), "signing-keys:", "#", 1)), 0o600))
+	testkit.NoError(t, os.WriteFile(settings, []byte(strings.Replace(string(text), "signing-keys:", "#", 1)), 0o600))
 	limited, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	refusal := &logBuffer{}
+	refusal := &testkit.LogBuffer{}
 	unsigned := []string{"serve", "--config", settings, "--grpc", ""}
 	if runWith(limited, unsigned, &streams{nil, io.Discard, refusal}, append(slices.Clone(databases), kind)) != exitUsage || !strings.Contains(refusal.String(), "needs --signing-keys") {
 		t.Fatalf("the agent must not start without signing keys: %s", refusal)
 	}
-	check(os.WriteFile(settings, text, 0o600))
+	testkit.NoError(t, os.WriteFile(settings, text, 0o600))
 	inside := start("serve", "--config", settings, "--grpc", "")
 
 	authorities, err := discovery.Authorities(ca)
-	check(err)
+	testkit.NoError(t, err)
 	get := func(path, headers string) string {
 		r, err := http.NewRequest("GET", inside+path, nil)
-		check(err)
+		testkit.NoError(t, err)
 		for line := range strings.Lines(headers) {
 			name, value, _ := strings.Cut(strings.TrimSpace(line), ": ")
 			r.Header.Set(name, value)
 		}
 		resp, err := (&http.Transport{TLSClientConfig: &tls.Config{RootCAs: authorities}, DisableKeepAlives: true}).RoundTrip(r)
-		check(err)
+		testkit.NoError(t, err)
 		defer resp.Body.Close()
 		return r.URL.Scheme + " " + resp.Status[:3]
 	}
@@ -93,9 +86,9 @@ func TestAgentsAuthenticateWithASecureNode(t *testing.T) {
 	}
 
 	token, key, next := filepath.Join(dir, "token"), filepath.Join(dir, "nuts.key"), filepath.Join(dir, "next.keys")
-	check(os.WriteFile(token, []byte(made.Token), 0o600))
-	check(os.WriteFile(next, []byte(succeed("secure", "signing-key")), 0o600))
-	check(os.WriteFile(key, []byte(succeed("service", "key", "nuts", "--signing-keys", next)), 0o600))
+	testkit.NoError(t, os.WriteFile(token, []byte(made.Token), 0o600))
+	testkit.NoError(t, os.WriteFile(next, []byte(succeed("secure", "signing-key")), 0o600))
+	testkit.NoError(t, os.WriteFile(key, []byte(succeed("service", "key", "nuts", "--signing-keys", next)), 0o600))
 	t.Setenv("ASSENT_URL", "https://"+address)
 	start("agent", "tally", "--service", "nuts", "--dsn", "nuts", "--token-file", token, "--ca", ca, "--service-key-file", key,
 		"--tls-cert", filepath.Join(dir, "n1", "api.pem"), "--tls-key", filepath.Join(dir, "n1", "api.key"),
@@ -107,7 +100,7 @@ func TestAgentsAuthenticateWithASecureNode(t *testing.T) {
 	nuts := func() string { return strings.ReplaceAll(succeed("service", "get", "nuts", "-o", "json"), " ", "") }
 	await(`"cause":"SIGNATURE_REFUSED"`, nuts)
 
-	check(os.Rename(next, signing))
+	testkit.NoError(t, os.Rename(next, signing))
 	await(`"open_transactions":0`, nuts)
 	if n := tallies["nuts"].count("all"); n != 1 || strings.Contains(nuts(), "SIGNATURE_REFUSED") {
 		t.Errorf("count = %d, want 1 and no rejected signature: %s", n, nuts())

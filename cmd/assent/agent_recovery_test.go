@@ -23,6 +23,7 @@ import (
 	"github.com/assent-tx/assent/internal/test/support/mysqltest"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
 	"github.com/assent-tx/assent/internal/test/support/redistest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/freeport"
 	"github.com/assent-tx/assent/participant"
 )
@@ -196,7 +197,7 @@ func testAgentStartsDuringMigration(t *testing.T, d *realDatabase) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	url, logged, data, file := "http://"+address, &logBuffer{}, t.TempDir(), filepath.Join(t.TempDir(), "bank.yaml")
+	url, logged, data, file := "http://"+address, &testkit.LogBuffer{}, t.TempDir(), filepath.Join(t.TempDir(), "bank.yaml")
 	const operations = `operations:
   add: {statements: [{sql: UPDATE counter SET n = n + 1}]}
   report: {statements: [{sql: SELECT count(*) AS n FROM legacy}]}
@@ -212,10 +213,8 @@ func testAgentStartsDuringMigration(t *testing.T, d *realDatabase) {
 	}
 	await := func(what string, done func() bool) {
 		t.Helper()
-		for end := time.Now().Add(time.Minute); !done(); time.Sleep(20 * time.Millisecond) {
-			if time.Now().After(end) {
-				t.Fatalf("timed out waiting for %s:\n%s", what, logged)
-			}
+		if !testkit.Poll(done) {
+			t.Fatalf("timed out waiting for %s:\n%s", what, logged)
 		}
 	}
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/freeport"
 	"github.com/assent-tx/assent/participant"
 	"github.com/assent-tx/assent/rm/rmtest"
@@ -253,15 +254,13 @@ func TestNewDatabaseKindInServeAndRebind(t *testing.T) {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	done, logged := make(chan int, 1), &logBuffer{}
+	done, logged := make(chan int, 1), &testkit.LogBuffer{}
 	go func() {
 		done <- runWith(ctx, []string{"serve", "--config", file, "--data", t.TempDir(), "--http", address, "--grpc", ""}, &streams{strings.NewReader(""), io.Discard, logged}, known)
 	}()
 	defer func() { cancel(); <-done }()
-	for end := time.Now().Add(time.Minute); strings.Count(logged.String(), "msg=registered") < 2; time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("the agents are not registered:\n%s", logged)
-		}
+	if !testkit.Poll(func() bool { return strings.Count(logged.String(), "msg=registered") >= 2 }) {
+		t.Fatalf("the agents are not registered:\n%s", logged)
 	}
 	for by, want := range map[int]int{2: exitOK, 3: exitFailed} { // 3 exceeds the limit of one tally
 		op := fmt.Sprintf(`={"count":"all","by":%d}`, by)

@@ -14,11 +14,12 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/test/support/certtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/freeport"
 )
 
 // serving runs a coordinator in this process until the test ends.
-func serving(t *testing.T, flags ...string) (url string, logged *logBuffer) {
+func serving(t *testing.T, flags ...string) (url string, logged *testkit.LogBuffer) {
 	t.Helper()
 	address, err := freeport.Address()
 	if err != nil {
@@ -26,7 +27,7 @@ func serving(t *testing.T, flags ...string) (url string, logged *logBuffer) {
 	}
 	data := t.TempDir() // removed after the coordinator stops
 	ctx, cancel := context.WithCancel(context.Background())
-	logged = &logBuffer{}
+	logged = &testkit.LogBuffer{}
 	done := make(chan int, 1)
 	go func() {
 		args := append([]string{"serve", "--data", data, "--http", address, "--grpc", ""}, flags...)

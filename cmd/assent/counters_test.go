@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"io"
-	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -11,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/freeport"
 )
 
@@ -37,7 +37,7 @@ func TestCountersAreExportedAtStartup(t *testing.T) {
 	}
 	t.Setenv("ASSENT_URL", "http://"+address)
 	ctx, cancel := context.WithCancel(t.Context())
-	done, logged := make(chan int, 1), &logBuffer{}
+	done, logged := make(chan int, 1), &testkit.LogBuffer{}
 	go func() {
 		done <- run(ctx, []string{"serve", "--data", t.TempDir(), "--shards", "2", "--http", address, "--grpc", ""}, &streams{strings.NewReader(""), io.Discard, logged})
 	}()
@@ -45,18 +45,9 @@ func TestCountersAreExportedAtStartup(t *testing.T) {
 	if code, out, errText := assent(t, "", "service", "put", "a", "--base", "http://127.0.0.1:1", "--retry-for", "30s"); code != 0 {
 		t.Fatalf("put: %d\n%s%s\n%s", code, out, errText, logged)
 	}
-	resp, err := http.Get("http://" + address + "/metrics")
-	if err != nil {
-		t.Fatal(err)
-	}
-	shown, err := io.ReadAll(resp.Body)
-	_ = resp.Body.Close()
-	http.DefaultTransport.(*http.Transport).CloseIdleConnections()
-	if err != nil {
-		t.Fatal(err)
-	}
+	shown := testkit.Get(t, "http://"+address+"/metrics")
 	for _, name := range named {
-		if !regexp.MustCompile(`(?m)^` + name + `[{ ]`).Match(shown) {
+		if !regexp.MustCompile(`(?m)^` + name + `[{ ]`).MatchString(shown) {
 			t.Errorf("%s is not exported", name)
 		}
 	}

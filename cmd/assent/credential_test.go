@@ -7,11 +7,11 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/assent-tx/assent/internal/config"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // A credential's headers are reloaded for each call, and never appear in errors or the log.
@@ -37,7 +37,7 @@ func TestCredentialFilesAreReloadedAndNeverLogged(t *testing.T) {
 	}
 
 	write("Authorization: Bearer one\n")
-	logged := &logBuffer{}
+	logged := &testkit.LogBuffer{}
 	credentials, err := actionCredentials(&config.Serve{Credential: []string{"stripe@h=" + file}}, newWatchedFiles(prometheus.NewRegistry(), slog.New(slog.NewTextHandler(logged, nil))))
 	if err != nil {
 		t.Fatal(err)
@@ -58,7 +58,7 @@ func TestCredentialFilesAreReloadedAndNeverLogged(t *testing.T) {
 func TestExposedCredentialIsReportedAndUsed(t *testing.T) {
 	s := newSecured(t)
 	s.write("n1/pay", "Authorization: Bearer canary-old\nAuthorization: Bearer canary-new\n")
-	s.ok(os.Chmod(s.file("n1/pay"), 0o644))
+	testkit.NoError(s, os.Chmod(s.file("n1/pay"), 0o644))
 	logged := s.serve("--credential", "pay@h="+s.file("n1/pay")).String()
 	if !strings.Contains(logged, "chmod o-rw") || !strings.Contains(logged, "line 2 repeats") || strings.Contains(logged, "canary") {
 		t.Error(logged)
@@ -68,16 +68,14 @@ func TestExposedCredentialIsReportedAndUsed(t *testing.T) {
 		if !strings.Contains(metrics, fmt.Sprintf("assent_file_exposed{flag=\"--credential pay\"} %d\n", want)) {
 			t.Errorf("the metric is not %d", want)
 		}
-		for end := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
-			_, found := s.get("https", "/v1/findings", s.token, nil)
-			if strings.Contains(found, "file_exposed") == (want == 1) {
-				break
-			}
-			if time.Now().After(end) {
-				t.Fatalf("want %d findings: %s", want, found)
-			}
+		var found string
+		if !testkit.Poll(func() bool {
+			_, found = s.get("https", "/v1/findings", s.token, nil)
+			return strings.Contains(found, "file_exposed") == (want == 1)
+		}) {
+			t.Fatalf("want %d findings: %s", want, found)
 		}
-		s.ok(os.Chmod(s.file("n1/pay"), 0o640))
+		testkit.NoError(s, os.Chmod(s.file("n1/pay"), 0o640))
 	}
 }
 
@@ -92,7 +90,7 @@ func TestCredentialWithoutKeyDoesNotStopTheNode(t *testing.T) {
 	}
 	for _, unfilled := range []string{"Authorization: Bearer ${KEY}", "Authorization: Bearer ", `X-Key: ""`, "X-Key: # to do"} {
 		write(unfilled)
-		logged := &logBuffer{}
+		logged := &testkit.LogBuffer{}
 		files := newWatchedFiles(prometheus.NewRegistry(), slog.New(slog.NewTextHandler(logged, nil)))
 		credentials, err := actionCredentials(&config.Serve{Credential: []string{"pay@h=" + file}}, files)
 		if err != nil {

@@ -4,7 +4,8 @@ import (
 	"context"
 	"runtime/debug"
 	"testing"
-	"time"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestHeapFloorAdjustsGCPercentUnlessGOGCIsSet(t *testing.T) {
@@ -23,11 +24,7 @@ func TestHeapFloorAdjustsGCPercentUnlessGOGCIsSet(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
 	go func() { keepHeapFloor(ctx); close(done) }()
-	for end := time.Now().Add(20 * time.Second); current() == 100; time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("never set")
-		}
-	}
+	testkit.Await(t, "the GC percentage is set", func() bool { return current() != 100 })
 	cancel()
 	<-done
 	if current() != 100 {

@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"io"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -11,7 +10,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func writeDeclarations(t *testing.T, text string) string {
@@ -109,20 +109,15 @@ func TestOperationsFilesOfInstancesAreReported(t *testing.T) {
 // an instance has passed.
 func awaitBody(t *testing.T, url string, accept func(string) bool) string {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {
-		response, err := http.Get(url)
-		if err != nil {
-			t.Fatal(err)
-		}
-		body, err := io.ReadAll(response.Body)
-		_ = response.Body.Close()
-		if err == nil && response.StatusCode == http.StatusOK && accept(string(body)) {
-			return string(body)
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%s still returns %.2000s (%v)", url, body, err)
-		}
+	var status int
+	var body string
+	if !testkit.Poll(func() bool {
+		status, body = testkit.Send(t.Context(), t, http.MethodGet, url, "")
+		return status == http.StatusOK && accept(body)
+	}) {
+		t.Fatalf("%s still returns %d %.2000s", url, status, body)
 	}
+	return body
 }
 
 func TestInstancesExpire(t *testing.T) {

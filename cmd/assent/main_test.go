@@ -17,6 +17,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/freeport"
 )
 
@@ -296,24 +297,6 @@ func TestHelpAndVersionPrintToStdout(t *testing.T) {
 	}
 }
 
-// logBuffer may be read while the process writes.
-type logBuffer struct {
-	mu  sync.Mutex
-	buf bytes.Buffer
-}
-
-func (b *logBuffer) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.buf.Write(p)
-}
-
-func (b *logBuffer) String() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.buf.String()
-}
-
 // TestServeRecoversLocksItsDataAndStopsCleanly runs a real coordinator in this process. It must recover its state, keep a second
 // process from using its directory or address, and shut down cleanly.
 func TestServeRecoversLocksItsDataAndStopsCleanly(t *testing.T) {
@@ -325,7 +308,7 @@ func TestServeRecoversLocksItsDataAndStopsCleanly(t *testing.T) {
 		}
 		t.Setenv("ASSENT_URL", "http://"+address)
 		ctx, cancel := context.WithCancel(context.Background())
-		logged := &logBuffer{}
+		logged := &testkit.LogBuffer{}
 		done := make(chan int, 1)
 		go func() {
 			done <- run(ctx, []string{"serve", "--data", data, "--http", address, "--grpc", "127.0.0.1:0", "--log-format", "json"}, &streams{strings.NewReader(""), io.Discard, logged})

@@ -2,15 +2,15 @@ package main
 
 import (
 	"fmt"
-	"io"
 	"log/slog"
 	"math"
-	"net/http"
 	"runtime/debug"
 	"strings"
 	"testing"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestMemoryLimitIsTheFlagOrElseTheLowest(t *testing.T) {
@@ -51,20 +51,9 @@ func TestMemoryLimitSetsGOMEMLIMITOnlyIfItIsUnset(t *testing.T) {
 func TestMemoryLimitFlagSetsTheBudget(t *testing.T) {
 	t.Setenv("GOMEMLIMIT", "off") // keeps the node from limiting this process
 	url, _ := serving(t, "--memory-limit", "1GiB")
-	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url+"/metrics", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	request.Close = true
-	response, err := http.DefaultClient.Do(request)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = response.Body.Close() }()
-	metrics, err := io.ReadAll(response.Body)
 	want := fmt.Sprintf("assent_memory_budget_bytes %g\n", float64(448<<20))
-	if err != nil || !strings.Contains(string(metrics), want) {
-		t.Errorf("the metrics lack %q: %v", want, err)
+	if !strings.Contains(testkit.Get(t, url+"/metrics"), want) {
+		t.Errorf("the metrics lack %q", want)
 	}
 }
 

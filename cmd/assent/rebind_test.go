@@ -4,12 +4,13 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/freeport"
 )
 
@@ -48,7 +49,7 @@ func testRebindDoesNotUndoALocalCommit(t *testing.T, shop, bank *realDatabase, m
 	if err != nil {
 		t.Fatal(err)
 	}
-	url, logged, data := "http://"+address, &logBuffer{}, t.TempDir()
+	url, logged, data := "http://"+address, &testkit.LogBuffer{}, t.TempDir()
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -58,13 +59,12 @@ func testRebindDoesNotUndoALocalCommit(t *testing.T, shop, bank *realDatabase, m
 	}
 	await := func(args ...string) {
 		t.Helper()
-		for end := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
-			if code, _, errText := assent(t, "", append(args, "--url", url)...); code == exitOK {
-				return
-			} else if time.Now().After(end) {
-				t.Fatalf("%q: %s\n%s", args, errText, logged)
+		testkit.Eventually(t, func() error {
+			if code, _, errText := assent(t, "", append(args, "--url", url)...); code != exitOK {
+				return fmt.Errorf("%q: %s\n%s", args, errText, logged)
 			}
-		}
+			return nil
+		})
 	}
 	run := func(d *realDatabase, args string, wantCode int, want ...string) {
 		t.Helper()

@@ -5,7 +5,6 @@ package main
 import (
 	"database/sql"
 	"fmt"
-	"io"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -18,6 +17,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/node/server/rest"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/freeport"
 )
 
@@ -28,7 +28,7 @@ type smallShop struct {
 	dir, retention string
 	server         *pgtest.Cluster
 	databases      map[string]*sql.DB
-	log            *logBuffer
+	log            *testkit.LogBuffer
 	stopNode       func()
 	printed        string // by the commands that the list has advised
 }
@@ -43,7 +43,7 @@ func openSmallShop(t *testing.T, retention string, together ...string) *smallSho
 	}
 	s := &smallShop{
 		operator: operator{t, "http://" + address}, dir: t.TempDir(), retention: retention,
-		server: pgtest.Start(t), databases: map[string]*sql.DB{}, log: &logBuffer{},
+		server: pgtest.Start(t), databases: map[string]*sql.DB{}, log: &testkit.LogBuffer{},
 	}
 	s.serve("data")
 	second := sync.OnceValue(func() *pgtest.Cluster { return pgtest.Start(t) })
@@ -52,9 +52,9 @@ func openSmallShop(t *testing.T, retention string, together ...string) *smallSho
 		if !slices.Contains(together, service) {
 			server = second()
 		}
-		s.must(server.SQL(t.Context(), "postgres", "CREATE DATABASE "+service))
+		testkit.NoError(s.t, server.SQL(t.Context(), "postgres", "CREATE DATABASE "+service))
 		db, err := sql.Open("pgx", server.DSN(service))
-		s.must(err)
+		testkit.NoError(s.t, err)
 		db.SetMaxIdleConns(0) // a restore ends the connections
 		t.Cleanup(func() { _ = db.Close() })
 		s.databases[service] = db
@@ -67,7 +67,7 @@ func openSmallShop(t *testing.T, retention string, together ...string) *smallSho
 			s.exec(service, "INSERT INTO supply SELECT 'o' || n, 1 FROM generate_series(1, 1000) n")
 		}
 		file := filepath.Join(s.dir, service+".yaml")
-		s.must(os.WriteFile(file, []byte(operations), 0o600))
+		testkit.NoError(s.t, os.WriteFile(file, []byte(operations), 0o600))
 		inBackground(s.t, s.log, "agent", "postgres", "--service", service, "--dsn", server.DSN(service), "--coordinator", s.url, "--operations", file)
 	}
 	for _, service := range shopServices { // a comparison also makes sure that the coordinator knows the server's run
@@ -77,13 +77,6 @@ func openSmallShop(t *testing.T, retention string, together ...string) *smallSho
 	t.Cleanup(mail.Close)
 	s.says("service put mail --action receipt="+mail.URL, exitOK)
 	return s
-}
-
-func (s *smallShop) must(err error) {
-	s.t.Helper()
-	if err != nil {
-		s.t.Fatal(err)
-	}
 }
 
 func (s *smallShop) serve(data string) {
@@ -98,41 +91,32 @@ func (s *smallShop) try(command string) (code int, output string) {
 
 func (s *smallShop) await(what string, done func() bool) {
 	s.t.Helper()
-	for end := time.Now().Add(3 * time.Minute); !done(); time.Sleep(200 * time.Millisecond) {
-		if time.Now().After(end) {
-			_, status := s.try("status")
-			_, list := s.try("recovery list")
-			s.t.Fatalf("timed out waiting for %s:\n%s\n%s\n%s", what, s.log, status, list)
-		}
+	poller := testkit.Poller{Timeout: 3 * time.Minute, Interval: 200 * time.Millisecond}
+	if !poller.Poll(done) {
+		_, status := s.try("status")
+		_, list := s.try("recovery list")
+		s.t.Fatalf("timed out waiting for %s:\n%s\n%s\n%s", what, s.log, status, list)
 	}
 }
 
 func (s *smallShop) exec(service, statement string, args ...any) {
 	s.t.Helper()
 	_, err := s.databases[service].ExecContext(s.t.Context(), statement, args...)
-	s.must(err)
+	testkit.NoError(s.t, err)
 }
 
 func (s *smallShop) value(service, query string, args ...any) (v string) {
 	s.t.Helper()
-	s.must(s.databases[service].QueryRowContext(s.t.Context(), query, args...).Scan(&v))
+	testkit.NoError(s.t, s.databases[service].QueryRowContext(s.t.Context(), query, args...).Scan(&v))
 	return v
 }
 
 func (s *smallShop) post(path, body string) *rest.Transaction {
 	s.t.Helper()
-	request, err := http.NewRequestWithContext(s.t.Context(), http.MethodPost, s.url+path, strings.NewReader(body))
-	s.must(err)
-	request.Close = true
-	request.Header.Set("Content-Type", "application/json")
-	response, err := http.DefaultClient.Do(request)
-	s.must(err)
-	defer response.Body.Close()
-	text, err := io.ReadAll(response.Body)
-	s.must(err)
-	t, err := read[rest.Transaction](text)
-	if response.StatusCode != http.StatusOK || err != nil {
-		s.t.Fatalf("%s: %s %s: %v", path, response.Status, text, err)
+	status, text := testkit.Send(s.t.Context(), s.t, http.MethodPost, s.url+path, body)
+	t, err := read[rest.Transaction]([]byte(text))
+	if status != http.StatusOK || err != nil {
+		s.t.Fatalf("%s: %d %s: %v", path, status, text, err)
 	}
 	return t
 }
@@ -174,12 +158,12 @@ func (o placedOrder) complete() placedOrder { return o.store().commit("completed
 func (o placedOrder) backUpWhileCommitting() {
 	o.t.Helper()
 	blocker, err := o.databases["payments"].BeginTx(o.t.Context(), nil)
-	o.must(err)
+	testkit.NoError(o.t, err)
 	_, err = blocker.ExecContext(o.t.Context(), "SELECT FROM assent_outcome WHERE txn = $1 FOR UPDATE", o.id)
-	o.must(err)
+	testkit.NoError(o.t, err)
 	o.commit("decided")
 	o.says("backup --out "+filepath.Join(o.dir, "backup"), exitOK)
-	o.must(blocker.Rollback())
+	testkit.NoError(o.t, blocker.Rollback())
 	o.commit("completed")
 }
 

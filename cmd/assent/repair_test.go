@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/freeport"
 )
 
@@ -26,7 +27,7 @@ type repairSite struct {
 	t         *testing.T
 	db        *realDatabase
 	url, file string
-	log       *logBuffer
+	log       *testkit.LogBuffer
 	stopNode  func()
 	stopAgent func()
 }
@@ -43,7 +44,7 @@ func startRepairSite(t *testing.T) *repairSite {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &repairSite{t: t, db: startDatabase(t, "postgres"), url: "http://" + address, file: filepath.Join(t.TempDir(), "bank.yaml"), log: &logBuffer{}}
+	s := &repairSite{t: t, db: startDatabase(t, "postgres"), url: "http://" + address, file: filepath.Join(t.TempDir(), "bank.yaml"), log: &testkit.LogBuffer{}}
 	old := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		fmt.Fprint(w, `{"vote":"yes","outcome":"committed"}`)
@@ -72,7 +73,7 @@ func (s *repairSite) background(args ...string) (stop func()) {
 }
 
 // inBackground runs a command until stop is called, or the test ends.
-func inBackground(t *testing.T, log *logBuffer, args ...string) (stop func()) {
+func inBackground(t *testing.T, log *testkit.LogBuffer, args ...string) (stop func()) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context()))
 	var running sync.WaitGroup
 	running.Go(func() { runWith(ctx, args, &streams{strings.NewReader(""), io.Discard, log}, databases) })

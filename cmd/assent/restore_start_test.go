@@ -14,13 +14,14 @@ import (
 
 	"github.com/assent-tx/assent/discovery"
 	"github.com/assent-tx/assent/internal/node/backup"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/freeport"
 )
 
 // startOrFail runs assent serve until it serves or has exited. It returns the log so far.
 func startOrFail(t *testing.T, args ...string) (log string, stop func()) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	logged := &logBuffer{}
+	logged := &testkit.LogBuffer{}
 	var running sync.WaitGroup
 	running.Go(func() {
 		defer cancel()

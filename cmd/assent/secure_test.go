@@ -29,6 +29,7 @@ import (
 	"github.com/assent-tx/assent/internal/config"
 	"github.com/assent-tx/assent/internal/node/auth/pki"
 	"github.com/assent-tx/assent/internal/node/cluster/peer"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/freeport"
 	"github.com/assent-tx/assent/internal/text/input"
 )
@@ -46,24 +47,17 @@ func newSecured(t *testing.T) *secured {
 	s := &secured{T: t, dir: filepath.Join(t.TempDir(), "moved here")}
 	made := filepath.Join(t.TempDir(), "made")
 	var told struct{ Token string }
-	s.ok(json.Unmarshal([]byte(s.run("secure", "init", made, "--nodes", "n1=127.0.0.1+n1.example", "--json")), &told))
-	s.ok(os.Rename(made, s.dir))
+	testkit.NoError(s, json.Unmarshal([]byte(s.run("secure", "init", made, "--nodes", "n1=127.0.0.1+n1.example", "--json")), &told))
+	testkit.NoError(s, os.Rename(made, s.dir))
 	s.token = told.Token
 	_, entry, _ := strings.Cut(s.run("secure", "cert", s.dir, "--client", "shop"), ".yaml:\n")
 	s.write("n1/identities.yaml", s.read("n1/identities.yaml")+entry)
 	for _, address := range []*string{&s.http, &s.grpc, &s.peer} {
 		var err error
 		*address, err = freeport.Address()
-		s.ok(err)
+		testkit.NoError(s, err)
 	}
 	return s
-}
-
-func (s *secured) ok(err error) {
-	s.Helper()
-	if err != nil {
-		s.Fatal(err)
-	}
 }
 
 func (s *secured) run(args ...string) string {
@@ -76,17 +70,19 @@ func (s *secured) run(args ...string) string {
 }
 
 func (s *secured) file(name string) string { return filepath.Join(s.dir, name) }
-func (s *secured) write(name, text string) { s.ok(os.WriteFile(s.file(name), []byte(text), 0o600)) }
+func (s *secured) write(name, text string) {
+	testkit.NoError(s, os.WriteFile(s.file(name), []byte(text), 0o600))
+}
 
 func (s *secured) read(name string) string {
 	text, err := os.ReadFile(s.file(name))
-	s.ok(err)
+	testkit.NoError(s, err)
 	return string(text)
 }
 
 func (s *secured) pair(name string) *tls.Certificate {
 	pair, err := input.KeyPair(s.file(name+".pem"), s.file(name+".key"))
-	s.ok(err)
+	testkit.NoError(s, err)
 	return pair
 }
 
@@ -94,7 +90,7 @@ func (s *secured) pair(name string) *tls.Certificate {
 // server accepts.
 func (s *secured) showing(authority string, cert *tls.Certificate) *tls.Config {
 	trusted, err := pki.ReadBundle(s.file(authority))
-	s.ok(err)
+	testkit.NoError(s, err)
 	c := &tls.Config{RootCAs: trusted.Pool}
 	if cert != nil {
 		c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return cert, nil }
@@ -106,39 +102,39 @@ func (s *secured) command(flags ...string) []string {
 	return append([]string{"serve", "--config", s.file("n1/assent.yaml"), "--http", s.http, "--grpc", s.grpc, "--peer", s.peer, "--cluster", "n1=" + s.peer}, flags...)
 }
 
-func (s *secured) serve(flags ...string) *logBuffer {
-	logged, done := &logBuffer{}, make(chan int, 1)
+func (s *secured) serve(flags ...string) *testkit.LogBuffer {
+	logged, done := &testkit.LogBuffer{}, make(chan int, 1)
 	go func() { done <- run(s.Context(), s.command(flags...), &streams{nil, io.Discard, logged}) }()
 	s.Cleanup(func() {
 		if code := <-done; code != 0 {
 			s.Errorf("serve ended with %d", code)
 		}
 	})
-	for end := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
-		if code, _ := s.get("https", "/v1/services", s.token, nil); code == 200 {
-			return logged
-		}
-		if len(done) > 0 || time.Now().After(end) {
+	if !testkit.Poll(func() bool {
+		code, _ := s.get("https", "/v1/services", s.token, nil)
+		if code != 200 && len(done) > 0 {
 			s.Fatal(logged)
 		}
+		return code == 200
+	}) {
+		s.Fatal(logged)
 	}
+	return logged
 }
 
 // get sends a request on a new connection.
 func (s *secured) get(scheme, path, token string, cert *tls.Certificate) (int, string) {
-	req, err := http.NewRequest("GET", scheme+"://"+s.http+path, http.NoBody)
-	s.ok(err)
+	r := testkit.Request{URL: scheme + "://" + s.http + path, NoRedirect: true}
+	r.Transport = &http.Transport{DisableKeepAlives: true, TLSClientConfig: s.showing("ca.pem", cert)}
 	if token != "" {
-		req.Header.Set("Authorization", "Bearer "+token)
+		r.Header = http.Header{"Authorization": {"Bearer " + token}}
 	}
-	resp, err := (&http.Transport{DisableKeepAlives: true, TLSClientConfig: s.showing("ca.pem", cert)}).RoundTrip(req)
-	if err != nil {
+	status, body, err := r.Do(context.Background())
+	if status == 0 {
 		return 0, err.Error()
 	}
-	defer resp.Body.Close()
-	body, err := io.ReadAll(resp.Body)
-	s.ok(err)
-	return resp.StatusCode, string(body)
+	testkit.NoError(s, err)
+	return status, body
 }
 
 // expect lists the services over both protocols.
@@ -152,7 +148,7 @@ func (s *secured) expect(who, scheme string, cert *tls.Certificate, want int) {
 		transport = insecure.NewCredentials()
 	}
 	conn, err := grpc.NewClient(s.grpc, grpc.WithTransportCredentials(transport))
-	s.ok(err)
+	testkit.NoError(s, err)
 	defer conn.Close()
 	_, err = assentv1.NewRegistryServiceClient(conn).ListServices(s.Context(), &assentv1.ListServicesRequest{})
 	if status.Code(err) != map[int]codes.Code{200: codes.OK, 400: codes.Unavailable, 401: codes.Unauthenticated}[want] {
@@ -163,7 +159,7 @@ func (s *secured) expect(who, scheme string, cert *tls.Certificate, want int) {
 // passesForNode reports whether the peer port accepts a call with the certificate.
 func (s *secured) passesForNode(cert *tls.Certificate) bool {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	s.ok(err)
+	testkit.NoError(s, err)
 	p := peer.New(l, peer.Config{Self: "n2@2", Cluster: func() string { return "" }, TLS: s.showing("peer-ca.pem", cert)})
 	defer p.Close()
 	ctx, cancel := context.WithTimeout(s.Context(), time.Minute)
@@ -176,19 +172,19 @@ func TestSecureNodeAuthenticatesClients(t *testing.T) {
 	s, other := newSecured(t), newSecured(t)
 	logged := s.serve()
 	silent, err := net.Dial("tcp", s.http) // an idle connection must not block others
-	s.ok(err)
+	testkit.NoError(s, err)
 	defer silent.Close()
 	s.expect("shop", "https", s.pair("clients/shop"), 200)
 	s.expect("nobody", "https", nil, 401)
 	s.expect("without TLS", "http", nil, 400)
 	s.expect("the shop of another authority", "https", other.pair("clients/shop"), 401)
 	authority, err := pki.ReadAuthority(s.file("ca.pem"), s.file("ca.key"))
-	s.ok(err)
+	testkit.NoError(s, err)
 	for says, from := range map[string]time.Duration{"expired at": -48 * time.Hour, "not valid before": 48 * time.Hour} {
 		issued, err := authority.Issue(pki.Client, time.Now().Add(from), time.Hour, "shop")
-		s.ok(err)
+		testkit.NoError(s, err)
 		cert, err := tls.X509KeyPair(issued.Cert, issued.Key)
-		s.ok(err)
+		testkit.NoError(s, err)
 		if code, body := s.get("https", "/v1/services", "", &cert); code != 401 || !strings.Contains(body, says) {
 			t.Errorf("%s: %d %s", says, code, body)
 		}
@@ -254,7 +250,7 @@ func TestNodeCertificateRenewalNeedsNoRestart(t *testing.T) {
 	inUse := func(when string, api, peer *tls.Certificate) {
 		t.Helper()
 		conn, err := tls.Dial("tcp", s.http, s.showing("ca.pem", nil))
-		s.ok(err)
+		testkit.NoError(s, err)
 		defer conn.Close()
 		if !conn.ConnectionState().PeerCertificates[0].Equal(api.Leaf) || !s.passesForNode(peer) {
 			t.Errorf("%s: another certificate is in use", when)
@@ -271,7 +267,7 @@ func TestNodeCertificateRenewalNeedsNoRestart(t *testing.T) {
 	s.write("n1/peer.key", s.read("clients/shop.key"))
 	s.write("n1/peer-ca.pem", "")
 	inUse("half written", api, node)
-	s.ok(os.Chmod(s.file("n1/api.key"), 0o640))
+	testkit.NoError(s, os.Chmod(s.file("n1/api.key"), 0o640))
 	s.run("secure", "cert", s.dir, "--node", "n1", "--valid-for", "1h")
 	inUse("renewed", s.pair("n1/api"), s.pair("n1/peer"))
 	if got := pki.Names(s.pair("n1/api").Leaf); !slices.Equal(got, pki.Names(api.Leaf)) {
@@ -302,7 +298,7 @@ func TestInvalidSecuritySettingsPreventStartup(t *testing.T) {
 	s.write("locked.key", strings.ReplaceAll(s.read("n1/api.key"), "PRIVATE", "ENCRYPTED PRIVATE"))
 	s.write("broken.pem", s.read("n1/api.pem")+s.read("ca.pem")[:200])
 	s.write("open.key", s.read("n1/peer.key"))
-	s.ok(os.Chmod(s.file("open.key"), 0o644))
+	testkit.NoError(s, os.Chmod(s.file("open.key"), 0o644))
 	for _, c := range []struct{ flag, file, want string }{
 		{"--tls-key", "locked.key", "openssl pkey"},
 		{"--tls-key", "n1/peer.key", "copy both again"},
@@ -337,7 +333,7 @@ func TestInvalidSecuritySettingsPreventStartup(t *testing.T) {
 	}
 	// Settings that earlier versions accepted still work.
 	_, err := tlsOf(&config.Serve{Peer: s.peer, PeerCert: s.file("n1/peer.pem"), PeerKey: s.file("open.key"), PeerCA: s.file("peer-ca.pem"), ParticipantCA: s.file("peer-ca.pem")})
-	s.ok(err)
+	testkit.NoError(s, err)
 }
 
 func TestSecureChangesNothingForBadInput(t *testing.T) {
@@ -345,7 +341,7 @@ func TestSecureChangesNothingForBadInput(t *testing.T) {
 	t.Chdir(s.dir)
 	files := func() map[string]string {
 		all := map[string]string{}
-		s.ok(filepath.WalkDir(".", func(path string, d fs.DirEntry, err error) error {
+		testkit.NoError(s, filepath.WalkDir(".", func(path string, d fs.DirEntry, err error) error {
 			if all[path] = ""; err == nil && !d.IsDir() {
 				all[path] = s.read(path)
 			}

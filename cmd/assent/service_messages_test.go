@@ -13,6 +13,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -50,22 +51,13 @@ func startFakeAgent(t *testing.T) *fakeAgent {
 // register registers a service at the agent, which "@" stands for, and returns the hint of a rejection.
 func (a *fakeAgent) register(o operator, service, body string, wantStatus int) string {
 	o.t.Helper()
-	req, err := http.NewRequestWithContext(o.t.Context(), http.MethodPut, o.url+"/v1/services/"+service, strings.NewReader(strings.ReplaceAll(body, "@", a.URL)))
-	if err != nil {
-		o.t.Fatal(err)
-	}
-	req.Header.Set("Content-Type", "application/json")
-	resp, err := a.Client().Do(req)
-	if err != nil {
-		o.t.Fatal(err)
-	}
-	defer resp.Body.Close()
+	status, text := testkit.Send(o.t.Context(), o.t, http.MethodPut, o.url+"/v1/services/"+service, strings.ReplaceAll(body, "@", a.URL))
 	var got struct {
 		Message string
 		Details []struct{ Metadata struct{ Hint string } }
 	}
-	if err := json.NewDecoder(resp.Body).Decode(&got); err != nil || resp.StatusCode != wantStatus {
-		o.t.Fatalf("registration %s: status = %d, want %d: %+v, %v", body, resp.StatusCode, wantStatus, got, err)
+	if err := json.Unmarshal([]byte(text), &got); err != nil || status != wantStatus {
+		o.t.Fatalf("registration %s: status = %d, want %d: %+v, %v", body, status, wantStatus, got, err)
 	}
 	if len(got.Details) == 0 {
 		return ""

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -29,12 +30,6 @@ func (agreeable) Rollback(context.Context, *sql.Tx, participant.Branch) error { 
 // withRestoredService registers the service "east", and restores its database from a backup that lacks two commits.
 func withRestoredService(t *testing.T, wrap func(*participant.Participant) participant.Resource) (o operator, lost []string) {
 	t.Helper()
-	check := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	var handler atomic.Value
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { handler.Load().(http.Handler).ServeHTTP(w, r) }))
 	t.Cleanup(server.Close)
@@ -42,14 +37,14 @@ func withRestoredService(t *testing.T, wrap func(*participant.Participant) parti
 	o = operator{t, url}
 	open := func(file string) *sql.DB {
 		db, err := sql.Open("sqlite", "file:"+file+"?_pragma=journal_mode(WAL)&_pragma=synchronous(FULL)&_pragma=busy_timeout(5000)")
-		check(err)
+		testkit.NoError(t, err)
 		t.Cleanup(func() { _ = db.Close() })
 		log := slog.New(slog.DiscardHandler)
 		p, err := participant.New(t.Context(), participant.Config{Service: "east", DB: db, Dialect: participant.SQLite(), Handler: agreeable{}, Logger: log})
-		check(err)
+		testkit.NoError(t, err)
 		t.Cleanup(p.Close)
 		handler.Store(participant.NewHandler("east", wrap(p), participant.Limits{}, log))
-		check(p.Register(t.Context(), url, server.URL))
+		testkit.NoError(t, p.Register(t.Context(), url, server.URL))
 		return db
 	}
 	backup := filepath.Join(t.TempDir(), "backup")
@@ -59,7 +54,7 @@ func withRestoredService(t *testing.T, wrap func(*participant.Participant) parti
 	o.submits(twoPhase, exitOK)
 	o.says("service verify east", exitOK, "east: 0 lost")
 	_, err := db.ExecContext(t.Context(), `VACUUM INTO ?`, backup)
-	check(err)
+	testkit.NoError(t, err)
 	lost = []string{o.submits(onePhase, exitOK), o.submits(twoPhase+" --label order=4711", exitOK)}
 	open(backup)
 	o.submits(twoPhase, exitOK)

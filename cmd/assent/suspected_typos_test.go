@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestSuspectedTypoNeedsTheFlagOnAgentAndNode(t *testing.T) {
@@ -18,7 +20,7 @@ func TestSuspectedTypoNeedsTheFlagOnAgentAndNode(t *testing.T) {
 	)
 	strict, _ := serving(t)
 	lenient, _ := serving(t, flag)
-	s := &repairSite{t: t, db: startDatabase(t, "postgres"), url: lenient, file: filepath.Join(t.TempDir(), "bank.yaml"), log: &logBuffer{}}
+	s := &repairSite{t: t, db: startDatabase(t, "postgres"), url: lenient, file: filepath.Join(t.TempDir(), "bank.yaml"), log: &testkit.LogBuffer{}}
 	s.write(s.file, file)
 
 	declarations := writeDeclarations(t, header)

@@ -6,7 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestUnusableFilesAreReported(t *testing.T) {
@@ -18,14 +19,12 @@ func TestUnusableFilesAreReported(t *testing.T) {
 		if _, metrics := s.get("https", "/metrics", s.token, nil); !strings.Contains(metrics, fmt.Sprintf("assent_file_unusable{flag=%q} %d\n", flag, want)) {
 			t.Errorf("%s: the metric is not %d", flag, want)
 		}
-		for end := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
-			_, found := s.get("https", "/v1/findings", s.token, nil)
-			if strings.Contains(found, flag) == (want == 1) && strings.Contains(found, says) {
-				return
-			}
-			if time.Now().After(end) {
-				t.Fatalf("%s, %q: %s", flag, says, found)
-			}
+		var found string
+		if !testkit.Poll(func() bool {
+			_, found = s.get("https", "/v1/findings", s.token, nil)
+			return strings.Contains(found, flag) == (want == 1) && strings.Contains(found, says)
+		}) {
+			t.Fatalf("%s, %q: %s", flag, says, found)
 		}
 	}
 
@@ -37,7 +36,7 @@ func TestUnusableFilesAreReported(t *testing.T) {
 		good[name] = s.read(filepath.Join("n1", name))
 		s.write(filepath.Join("n1", name), "half")
 	}
-	s.ok(os.Chmod(s.file("n1/identities.yaml"), 0o644))
+	testkit.NoError(s, os.Chmod(s.file("n1/identities.yaml"), 0o644))
 	told("--identities", "chmod", 1)
 	for flag := range broken {
 		told(flag, "file_unusable", 1)
@@ -45,7 +44,7 @@ func TestUnusableFilesAreReported(t *testing.T) {
 	for name, text := range good {
 		s.write(filepath.Join("n1", name), text)
 	}
-	s.ok(os.Chmod(s.file("n1/identities.yaml"), 0o600))
+	testkit.NoError(s, os.Chmod(s.file("n1/identities.yaml"), 0o600))
 	told("--identities", "", 0)
 	for flag := range broken {
 		told(flag, "", 0)

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/deploy/internal/deploytest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestOptionalAgentsHaveValidFlagsAndTokens(t *testing.T) {
@@ -19,7 +20,7 @@ func TestOptionalAgentsHaveValidFlagsAndTokens(t *testing.T) {
 		e.project.Services["redis-agent"].Environment["ASSENT_AGENT_DSN"] = new("redis://" + host + ":6379")
 		e.start("redis-agent")
 		e.awaitHealth("redis-agent")
-		if out := must(e.run("assent", documented(t, "assent")[1]...)); !strings.Contains(out, `{"value":"1"}`) {
+		if out := testkit.Must(e.run("assent", documented(t, "assent")[1]...)); !strings.Contains(out, `{"value":"1"}`) {
 			t.Errorf("the transaction printed:\n%s", out)
 		}
 

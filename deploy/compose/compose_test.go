@@ -20,24 +20,11 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/assent-tx/assent/deploy/internal/deploytest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
-func must[T any](value T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return value
-}
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func load(t *testing.T) *types.Project {
-	return must(must(cli.NewProjectOptions([]string{"compose.yaml"}, cli.WithProfiles([]string{"*"}))).LoadProject(t.Context()))
+	return testkit.Must(testkit.Must(cli.NewProjectOptions([]string{"compose.yaml"}, cli.WithProfiles([]string{"*"}))).LoadProject(t.Context()))
 }
 
 func TestPortsStayOnLoopbackAndVolumesAreNotShared(t *testing.T) {
@@ -65,11 +52,11 @@ func TestClusterCommitsAndSurvivesDownAndUp(t *testing.T) {
 		e := newEngine(t, n)
 		e.up()
 		transfer(e, true, "70 130")
-		if out := must(e.run("assent", "cluster", "status")); strings.Count(out, "full") != 3 {
+		if out := testkit.Must(e.run("assent", "cluster", "status")); strings.Count(out, "full") != 3 {
 			t.Errorf("not all nodes are protected:\n%s", out)
 		}
 		for _, args := range documented(t, "setup") {
-			if secret := must(e.run("setup", args...)); len(secret) < 32 || strings.Contains(e.service("setup").process.Output(), secret) {
+			if secret := testkit.Must(e.run("setup", args...)); len(secret) < 32 || strings.Contains(e.service("setup").process.Output(), secret) {
 				t.Errorf("%q printed a secret that is too short or also appears in the log", args)
 			}
 		}
@@ -94,9 +81,9 @@ func TestClusterCommitsAndSurvivesDownAndUp(t *testing.T) {
 
 // documented returns the arguments with which the README runs a service.
 func documented(t *testing.T, service string) (commands [][]string) {
-	for line := range strings.Lines(strings.ReplaceAll(string(must(os.ReadFile("README.md"))), "\\\n", "")) {
+	for line := range strings.Lines(strings.ReplaceAll(string(testkit.Must(os.ReadFile("README.md"))), "\\\n", "")) {
 		if args, found := strings.CutPrefix(line, "docker compose run --rm "+service+" "); found {
-			commands = append(commands, must(shellwords.Parse(args)))
+			commands = append(commands, testkit.Must(shellwords.Parse(args)))
 		}
 	}
 	if len(commands) == 0 {
@@ -109,13 +96,13 @@ func transfer(e *engine, commits bool, want string) {
 	e.t.Helper()
 	out, err := e.run("assent", documented(e.t, "assent")[0]...)
 	if commits {
-		check(e.t, err)
+		testkit.NoError(e.t, err)
 	} else if err == nil || !strings.Contains(out, "account_balance_check") {
 		e.t.Fatalf("want a constraint violation, got %v\n%s", err, out)
 	}
 	var balances []string
 	for _, bank := range []string{"bank-a", "bank-b"} {
-		balances = append(balances, strings.TrimSpace(must(e.exec("postgres", "psql", "-h", "127.0.0.1", "-U", bank, "-Atc", "SELECT balance FROM account"))))
+		balances = append(balances, strings.TrimSpace(testkit.Must(e.exec("postgres", "psql", "-h", "127.0.0.1", "-U", bank, "-Atc", "SELECT balance FROM account"))))
 	}
 	if got := strings.Join(balances, " "); got != want {
 		e.t.Fatalf("the balances are %s, want %s\n%s", got, want, out)
@@ -124,7 +111,7 @@ func transfer(e *engine, commits bool, want string) {
 
 // checkMonitoring follows Grafana's settings, as its user, to the password, the dashboard and Prometheus.
 func checkMonitoring(e *engine) {
-	read := func(pattern string) []byte { return []byte(must(e.run("grafana", "sh", "-c", "cat "+pattern))) }
+	read := func(pattern string) []byte { return []byte(testkit.Must(e.run("grafana", "sh", "-c", "cat "+pattern))) }
 	if len(read(`"$GF_SECURITY_ADMIN_PASSWORD__FILE"`)) == 0 {
 		e.t.Error("Grafana has no password")
 	}
@@ -133,7 +120,7 @@ func checkMonitoring(e *engine) {
 		Providers   []struct{ Options struct{ Path string } }
 	}
 	for _, kind := range []string{"datasources", "dashboards"} {
-		check(e.t, yaml.Unmarshal(read("/etc/grafana/provisioning/"+kind+"/*.yaml"), &settings))
+		testkit.NoError(e.t, yaml.Unmarshal(read("/etc/grafana/provisioning/"+kind+"/*.yaml"), &settings))
 	}
 	if !strings.Contains(string(read(settings.Providers[0].Options.Path+"/*.json")), `"uid": "assent"`) {
 		e.t.Error("Grafana does not get the dashboard that the README links to")
@@ -149,7 +136,7 @@ func checkMonitoring(e *engine) {
 				return err
 			}
 			defer answer.Body.Close()
-			if body := must(io.ReadAll(answer.Body)); !strings.Contains(string(body), want) {
+			if body := testkit.Must(io.ReadAll(answer.Body)); !strings.Contains(string(body), want) {
 				return fmt.Errorf("it shows %s", body)
 			}
 			return nil

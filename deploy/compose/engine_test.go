@@ -18,6 +18,7 @@ import (
 	"github.com/assent-tx/assent/deploy/image"
 	"github.com/assent-tx/assent/deploy/image/imagetest"
 	"github.com/assent-tx/assent/deploy/internal/deploytest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // engine simulates Docker Compose for one project.
@@ -37,9 +38,9 @@ type service struct {
 }
 
 func newEngine(t *testing.T, n *deploytest.Network) *engine {
-	index := must(image.Build(image.Spec{Binaries: map[string]string{runtime.GOARCH: n.Binary}}))
+	index := testkit.Must(image.Build(image.Spec{Binaries: map[string]string{runtime.GOARCH: n.Binary}}))
 	return &engine{t: t, network: n, project: load(t), volumes: t.TempDir(), images: map[string]deploytest.Container{
-		"assent":                     imagetest.Unpack(t, must(index.Image(must(index.IndexManifest()).Manifests[0].Digest))),
+		"assent":                     imagetest.Unpack(t, testkit.Must(index.Image(testkit.Must(index.IndexManifest()).Manifests[0].Digest))),
 		"docker.io/library/debian":   standIn(t, "/root", 0),
 		"docker.io/library/postgres": postgres(t),
 		"docker.io/prom/prometheus":  standIn(t, "/prometheus", 65534, installed(t, "/usr/bin/prometheus", "prometheus")),
@@ -48,7 +49,7 @@ func newEngine(t *testing.T, n *deploytest.Network) *engine {
 }
 
 func installed(t *testing.T, pattern, debianPackage string) string {
-	found := must(filepath.Glob(pattern))
+	found := testkit.Must(filepath.Glob(pattern))
 	if len(found) == 0 {
 		t.Fatalf("there is no %s: apt-get install %s", pattern, debianPackage)
 	}
@@ -59,9 +60,9 @@ func installed(t *testing.T, pattern, debianPackage string) string {
 // image's user owns.
 func standIn(t *testing.T, dir string, user int, entrypoint ...string) deploytest.Container {
 	root, passwd := t.TempDir(), filepath.Join(t.TempDir(), "passwd")
-	check(t, os.MkdirAll(root+dir, 0o755))
-	check(t, os.Chown(root+dir, user, user))
-	check(t, os.WriteFile(passwd, fmt.Appendf(nil, "user:x:%d:%[1]d::/:/bin/sh\n", user), 0o644))
+	testkit.NoError(t, os.MkdirAll(root+dir, 0o755))
+	testkit.NoError(t, os.Chown(root+dir, user, user))
+	testkit.NoError(t, os.WriteFile(passwd, fmt.Appendf(nil, "user:x:%d:%[1]d::/:/bin/sh\n", user), 0o644))
 	return deploytest.Container{
 		Root: root, Command: entrypoint, Env: []string{"PATH=/usr/local/bin:/usr/bin:/bin"},
 		Mounts: append(deploytest.System(), deploytest.Mount{Source: passwd, Target: "/etc/passwd"}),
@@ -70,7 +71,7 @@ func standIn(t *testing.T, dir string, user int, entrypoint ...string) deploytes
 
 func postgres(t *testing.T) deploytest.Container {
 	const data = "/var/lib/postgresql/data"
-	c := standIn(t, data, 999, "sh", "-c", string(must(os.ReadFile("testdata/postgres.sh"))), "entrypoint")
+	c := standIn(t, data, 999, "sh", "-c", string(testkit.Must(os.ReadFile("testdata/postgres.sh"))), "entrypoint")
 	c.Env = []string{"PGDATA=" + data, "PATH=" + filepath.Dir(installed(t, "/usr/lib/postgresql/*/bin/initdb", "postgresql")) + ":/usr/bin:/bin"}
 	c.Mounts = append(c.Mounts, deploytest.Mount{Target: "/var/run/postgresql"})
 	return c
@@ -78,7 +79,7 @@ func postgres(t *testing.T) deploytest.Container {
 
 // container returns a service's container, with args appended to its entrypoint.
 func (e *engine) container(name string, args []string) deploytest.Container {
-	s := must(e.project.GetService(name))
+	s := testkit.Must(e.project.GetService(name))
 	repository, _, _ := strings.Cut(s.Image, ":")
 	c, known := e.images[repository]
 	if !known {
@@ -88,7 +89,7 @@ func (e *engine) container(name string, args []string) deploytest.Container {
 		c.Command = s.Entrypoint
 	}
 	if s.User != "" {
-		must(fmt.Sscanf(s.User, "%d:%d", &c.UID, &c.GID))
+		testkit.Must(fmt.Sscanf(s.User, "%d:%d", &c.UID, &c.GID))
 	}
 	c.Command, c.ReadOnly, c.Mounts = slices.Concat(c.Command, args), s.ReadOnly, slices.Clone(c.Mounts)
 	c.Env = slices.Concat(c.Env, s.Environment.ToMapping().Values())
@@ -106,8 +107,8 @@ func (e *engine) container(name string, args []string) deploytest.Container {
 func (e *engine) volume(name, hidden string) string {
 	dir := filepath.Join(e.volumes, name)
 	if _, err := os.Stat(dir); err != nil {
-		check(e.t, os.MkdirAll(hidden, 0o755))
-		check(e.t, exec.Command("cp", "-a", hidden, dir).Run())
+		testkit.NoError(e.t, os.MkdirAll(hidden, 0o755))
+		testkit.NoError(e.t, exec.Command("cp", "-a", hidden, dir).Run())
 	}
 	return dir
 }
@@ -140,7 +141,7 @@ func (e *engine) start(name string) {
 		case types.ServiceConditionHealthy:
 			e.awaitHealth(other)
 		case types.ServiceConditionCompletedSuccessfully:
-			check(e.t, e.service(other).process.Wait())
+			testkit.NoError(e.t, e.service(other).process.Wait())
 		}
 	}
 	host := e.network.Host(name, name)

@@ -26,35 +26,23 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	"github.com/google/go-containerregistry/pkg/v1/validate"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
-
-func must[T any](value T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return value
-}
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // spec returns a Spec whose binaries are placeholder files containing the architecture's name.
 func spec(t *testing.T) Spec {
 	s := Spec{Binaries: map[string]string{}, Version: "v1.2.3", Commit: "0123abc", Date: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)}
 	for _, arch := range []string{"amd64", "arm64"} {
 		s.Binaries[arch] = filepath.Join(t.TempDir(), "binary")
-		check(t, os.WriteFile(s.Binaries[arch], []byte(arch), 0o600))
+		testkit.NoError(t, os.WriteFile(s.Binaries[arch], []byte(arch), 0o600))
 	}
 	return s
 }
 
 func save(t *testing.T, s Spec) string {
 	file := filepath.Join(t.TempDir(), "image.tar")
-	check(t, Write(file, must(Build(s)), "assent"))
+	testkit.NoError(t, Write(file, testkit.Must(Build(s)), "assent"))
 	return file
 }
 
@@ -78,23 +66,23 @@ func startRegistry(t *testing.T, password string) string {
 // useLogins replaces the user's Docker configuration.
 func useLogins(t *testing.T, config string) {
 	dir := t.TempDir()
-	check(t, os.WriteFile(filepath.Join(dir, "config.json"), []byte(config), 0o600))
+	testkit.NoError(t, os.WriteFile(filepath.Join(dir, "config.json"), []byte(config), 0o600))
 	t.Setenv("DOCKER_CONFIG", dir)
 }
 
 func pull(image, arch string) v1.Image {
-	return must(remote.Image(must(name.NewTag(image)), remote.WithPlatform(v1.Platform{OS: "linux", Architecture: arch})))
+	return testkit.Must(remote.Image(testkit.Must(name.NewTag(image)), remote.WithPlatform(v1.Platform{OS: "linux", Architecture: arch})))
 }
 
 func TestSameInputGivesSameBytes(t *testing.T) {
 	first, second := spec(t), spec(t)
 	second.Date = second.Date.In(time.FixedZone("", 3600))
-	check(t, os.Chtimes(second.Binaries["amd64"], second.Date, second.Date))
-	check(t, os.Chmod(second.Binaries["amd64"], 0o777))
-	if a, b := must(must(Build(first)).Digest()), must(must(Build(second)).Digest()); a != b {
+	testkit.NoError(t, os.Chtimes(second.Binaries["amd64"], second.Date, second.Date))
+	testkit.NoError(t, os.Chmod(second.Binaries["amd64"], 0o777))
+	if a, b := testkit.Must(testkit.Must(Build(first)).Digest()), testkit.Must(testkit.Must(Build(second)).Digest()); a != b {
 		t.Errorf("the digests are %s and %s", a, b)
 	}
-	if !bytes.Equal(must(os.ReadFile(save(t, first))), must(os.ReadFile(save(t, second)))) {
+	if !bytes.Equal(testkit.Must(os.ReadFile(save(t, first))), testkit.Must(os.ReadFile(save(t, second)))) {
 		t.Error("the archives differ")
 	}
 }
@@ -118,7 +106,7 @@ drwxr-xr-x 0:0 usr/share/doc/assent/
 -rw-r--r-- 0:0 usr/share/doc/assent/THIRD_PARTY_LICENSES`
 	s, repository := spec(t), startRegistry(t, "")+"/assent"
 	s.Notices = []byte("licences")
-	check(t, Push(t.Context(), repository, must(Build(s))))
+	testkit.NoError(t, Push(t.Context(), repository, testkit.Must(Build(s))))
 	for arch := range s.Binaries {
 		img := pull(repository+":1.2.3", arch)
 		listing, files := list(t, img)
@@ -132,7 +120,7 @@ drwxr-xr-x 0:0 usr/share/doc/assent/
 		if n := bytes.Count(roots, []byte("BEGIN CERTIFICATE")); n < 50 || !x509.NewCertPool().AppendCertsFromPEM(roots) {
 			t.Errorf("%s: its %d root certificates are too few, or unreadable", arch, n)
 		}
-		config := must(img.ConfigFile())
+		config := testkit.Must(img.ConfigFile())
 		if binary := string(files["usr/bin/assent"]); binary != arch || config.Architecture != arch || config.Config.User != "65532:65532" {
 			t.Errorf("%s has the binary for %s, and %+v", arch, binary, config)
 		}
@@ -146,18 +134,18 @@ drwxr-xr-x 0:0 usr/share/doc/assent/
 
 func list(t *testing.T, img v1.Image) (listing string, files map[string][]byte) {
 	files = map[string][]byte{}
-	for _, layer := range must(img.Layers()) {
-		content := must(layer.Uncompressed())
+	for _, layer := range testkit.Must(img.Layers()) {
+		content := testkit.Must(layer.Uncompressed())
 		r := tar.NewReader(content)
 		for h, err := r.Next(); !errors.Is(err, io.EOF); h, err = r.Next() {
-			check(t, err)
+			testkit.NoError(t, err)
 			listing += fmt.Sprintf("\n%v %d:%d %s", h.FileInfo().Mode(), h.Uid, h.Gid, h.Name)
-			files[h.Name] = must(io.ReadAll(r))
+			files[h.Name] = testkit.Must(io.ReadAll(r))
 			if h.ModTime.Unix() != 0 {
 				t.Errorf("%s has a date, which would change the digest: %v", h.Name, h.ModTime)
 			}
 		}
-		check(t, content.Close())
+		testkit.NoError(t, content.Close())
 	}
 	return listing, files
 }
@@ -167,34 +155,34 @@ func TestArchiveHasBothFormats(t *testing.T) {
 	s.Version += "+dirty"
 	file := save(t, s)
 	for tag, arch := range map[string]string{"1.2.3-dirty": "amd64", "latest": "amd64", "1.2.3-dirty-arm64": "arm64", "latest-arm64": "arm64"} {
-		_, files := list(t, must(tarball.ImageFromPath(file, new(must(name.NewTag("assent:"+tag))))))
+		_, files := list(t, testkit.Must(tarball.ImageFromPath(file, new(testkit.Must(name.NewTag("assent:"+tag))))))
 		if got := string(files["usr/bin/assent"]); got != arch {
 			t.Errorf("%s has the binary for %s", tag, got)
 		}
 	}
-	check(t, exec.Command("tar", "-xf", file, "-C", dir).Run())
-	top := must(layout.ImageIndexFromPath(dir))
-	check(t, validate.Index(top))
+	testkit.NoError(t, exec.Command("tar", "-xf", file, "-C", dir).Run())
+	top := testkit.Must(layout.ImageIndexFromPath(dir))
+	testkit.NoError(t, validate.Index(top))
 	var got string
-	for _, m := range must(top.IndexManifest()).Manifests {
+	for _, m := range testkit.Must(top.IndexManifest()).Manifests {
 		got += fmt.Sprintln(m.Annotations["io.containerd.image.name"], m.Digest)
 	}
-	if want := fmt.Sprintf("docker.io/library/assent:1.2.3-dirty %s\ndocker.io/library/assent:latest %[1]s\n", must(must(Build(s)).Digest())); got != want {
+	if want := fmt.Sprintf("docker.io/library/assent:1.2.3-dirty %s\ndocker.io/library/assent:latest %[1]s\n", testkit.Must(testkit.Must(Build(s)).Digest())); got != want {
 		t.Errorf("the layout has:\n%swant:\n%s", got, want)
 	}
 }
 
 func TestPushLogsIn(t *testing.T) {
-	host, index := startRegistry(t, "password"), must(Build(spec(t)))
+	host, index := startRegistry(t, "password"), testkit.Must(Build(spec(t)))
 	if err := Push(t.Context(), host+"/assent:mine", index); err == nil || !strings.Contains(err.Error(), "docker login "+host) {
 		t.Errorf("without a login: %v", err)
 	}
 	useLogins(t, fmt.Sprintf(`{"auths": {%q: {"username": "user", "password": "password"}}}`, host))
-	check(t, Push(t.Context(), host+"/assent:mine", index))
+	testkit.NoError(t, Push(t.Context(), host+"/assent:mine", index))
 }
 
 func TestBadInputIsRejectedWithoutWritingAFile(t *testing.T) {
-	index, file := must(Build(spec(t))), filepath.Join(t.TempDir(), "image.tar")
+	index, file := testkit.Must(Build(spec(t))), filepath.Join(t.TempDir(), "image.tar")
 	_, none := Build(Spec{})
 	_, missing := Build(Spec{Binaries: map[string]string{"arm64": file}})
 	for want, err := range map[string]error{

@@ -21,18 +21,13 @@ import (
 	core "k8s.io/api/core/v1"
 	policy "k8s.io/api/policy/v1"
 	strict "sigs.k8s.io/json"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 const chart = "../helm/assent"
 
 var update = flag.Bool("update", false, "write assent.yaml from the chart")
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // helm runs helm. On failure, the error contains its standard error.
 func helm(t *testing.T, args ...string) (string, error) {
@@ -61,7 +56,7 @@ type manifests struct {
 func render(t *testing.T, release string, flags ...string) *manifests {
 	t.Helper()
 	text, err := helm(t, append([]string{"template", release, chart}, flags...)...)
-	check(t, err)
+	testkit.NoError(t, err)
 	return decode(t, text)
 }
 
@@ -75,7 +70,7 @@ func decode(t *testing.T, text string) *manifests {
 		if errors.Is(err, io.EOF) {
 			return m
 		}
-		check(t, err)
+		testkit.NoError(t, err)
 		var into any
 		metadata, _ := document["metadata"].(map[string]any)
 		labels, _ := metadata["labels"].(map[string]any)
@@ -100,27 +95,27 @@ func decode(t *testing.T, text string) *manifests {
 			t.Fatal("no type for", kind)
 		}
 		asJSON, err := json.Marshal(document)
-		check(t, err)
+		testkit.NoError(t, err)
 		faults, err := strict.UnmarshalStrict(asJSON, into)
-		check(t, errors.Join(append(faults, err)...))
+		testkit.NoError(t, errors.Join(append(faults, err)...))
 	}
 }
 
 func TestChartPassesHelmLint(t *testing.T) {
 	_, err := helm(t, "lint", "--strict", chart)
-	check(t, err)
+	testkit.NoError(t, err)
 }
 
 func TestPlainManifestsAreThoseOfTheChart(t *testing.T) {
 	const command = "go -C deploy test -tags deploy ./kubernetes -run Plain -update"
 	if *update {
 		text, err := helm(t, "template", "assent", chart)
-		check(t, err)
+		testkit.NoError(t, err)
 		head := "# Three nodes. They need a Secret and an image: see " + chart + "/README.md.\n# Generated from the chart by: " + command + "\n"
-		check(t, os.WriteFile("assent.yaml", []byte(head+text), 0o644))
+		testkit.NoError(t, os.WriteFile("assent.yaml", []byte(head+text), 0o644))
 	}
 	plain, err := os.ReadFile("assent.yaml")
-	check(t, err)
+	testkit.NoError(t, err)
 	if !reflect.DeepEqual(decode(t, string(plain)), render(t, "assent")) { // versions of helm differ in blank lines
 		t.Error("assent.yaml differs from the chart: run", command)
 	}

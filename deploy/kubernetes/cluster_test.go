@@ -16,6 +16,7 @@ import (
 
 	"github.com/assent-tx/assent/deploy/internal/deploytest"
 	"github.com/assent-tx/assent/internal/node/server/rest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // TestReadmeProceduresFailNoTransfer follows the chart's README while clients move money. No transfer may fail.
@@ -91,7 +92,7 @@ func (o *operator) followKeeping(want int, heading string) {
 }
 
 func (o *operator) status() (c rest.Cluster) {
-	check(o.t, json.Unmarshal([]byte(o.run("assent cluster status -o json")), &c))
+	testkit.NoError(o.t, json.Unmarshal([]byte(o.run("assent cluster status -o json")), &c))
 	return c
 }
 
@@ -116,7 +117,7 @@ func (o *operator) checkCertificates() {
 	for _, p := range o.pods {
 		o.Await("the new certificate", func() error {
 			conn, err := tls.Dial("tcp", p.Address+":7070", &tls.Config{InsecureSkipVerify: true})
-			check(o.t, err)
+			testkit.NoError(o.t, err)
 			defer conn.Close()
 			if !bytes.Equal(conn.ConnectionState().PeerCertificates[0].Raw, want.Bytes) {
 				return fmt.Errorf("%s serves another one", p.Name)
@@ -156,13 +157,13 @@ func (o *operator) restore() {
 	}
 	clear(o.claims)
 	backup := filepath.Join(o.dir, "assent.backup")
-	check(o.t, os.Chown(backup, 65532, 65532))
+	testkit.NoError(o.t, os.Chown(backup, 65532, 65532))
 	_, err := o.desk.Run(deploytest.Container{
 		Command: strings.Fields(entrypoint + " restore --from assent.backup --data /var/lib/assent/data --node assent-0"), UID: 65532, GID: 65532,
 		Mounts: []deploytest.Mount{
 			{Source: o.Binary, Target: entrypoint}, {Source: backup, Target: "/assent.backup"}, {Source: o.attach("data-assent-0"), Target: "/var/lib/assent"},
 		},
 	})
-	check(o.t, err)
+	testkit.NoError(o.t, err)
 	o.rollOut()
 }

@@ -15,6 +15,7 @@ import (
 	core "k8s.io/api/core/v1"
 
 	"github.com/assent-tx/assent/deploy/internal/deploytest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 const (
@@ -102,7 +103,7 @@ func (k *kubernetes) rollOut() {
 
 func (k *kubernetes) deletePod(name string) {
 	if p := k.pods[name]; p.runs() {
-		check(k.t, p.Stop(syscall.SIGTERM))
+		testkit.NoError(k.t, p.Stop(syscall.SIGTERM))
 	}
 	k.losePod(name)
 }

@@ -21,7 +21,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/deploy/internal/deploytest"
 	"github.com/assent-tx/assent/internal/node/auth/pki"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // installed has a directory for each version of Kubernetes, made by scripts/install-test-deps.sh.
@@ -37,9 +39,9 @@ type controlPlane struct {
 func startControlPlane(t *testing.T, bin string) *controlPlane {
 	c := &controlPlane{bin: bin, dir: t.TempDir(), token: rand.Text()}
 	ca, err := pki.NewAuthority("test", time.Now())
-	check(t, err)
+	testkit.NoError(t, err)
 	serving, err := ca.Issue(pki.Server, time.Now(), 24*time.Hour, "localhost", "127.0.0.1")
-	check(t, err)
+	testkit.NoError(t, err)
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(ca.Cert)
 	c.client = &http.Client{Timeout: time.Minute, Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}}}
@@ -57,7 +59,7 @@ users: [{name: admin, user: {token: %q}}]
 contexts: [{name: test, context: {cluster: test, user: admin}}]
 `, c.url, c.token),
 	} {
-		check(t, os.WriteFile(filepath.Join(c.dir, name), content, 0o600))
+		testkit.NoError(t, os.WriteFile(filepath.Join(c.dir, name), content, 0o600))
 	}
 	c.start(t, "etcd", "--data-dir=etcd", "--listen-client-urls="+etcd, "--advertise-client-urls="+etcd, "--listen-peer-urls=http://127.0.0.1:"+ports[1])
 	// As in a real cluster, the advertised address, and so the published jwks_uri, differs from the issuer's host.
@@ -65,7 +67,7 @@ contexts: [{name: test, context: {cluster: test, user: admin}}]
 		"--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none", "--service-cluster-ip-range=10.96.0.0/24",
 		"--tls-cert-file=api.pem", "--tls-private-key-file=api.key", "--token-auth-file=tokens.csv", "--authorization-mode=RBAC",
 		"--service-account-issuer="+c.url, "--service-account-key-file=api.pem", "--service-account-signing-key-file=api.key")
-	await(t, "the API server", func() error { return c.call("GET", "/readyz", "", nil) })
+	deploytest.Await(t, "the API server", func() error { return c.call("GET", "/readyz", "", nil) })
 	c.start(t, "kube-controller-manager", "--kubeconfig=kubeconfig", "--secure-port=0", "--leader-elect=false",
 		"--use-service-account-credentials", "--controllers=statefulset,serviceaccount")
 	return c
@@ -74,7 +76,7 @@ contexts: [{name: test, context: {cluster: test, user: admin}}]
 func freePorts(t *testing.T, count int) (ports []string) {
 	for range count {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
-		check(t, err)
+		testkit.NoError(t, err)
 		defer l.Close()
 		ports = append(ports, fmt.Sprint(l.Addr().(*net.TCPAddr).Port))
 	}
@@ -86,7 +88,7 @@ func (c *controlPlane) start(t *testing.T, program string, args ...string) {
 	cmd := exec.CommandContext(t.Context(), filepath.Join(c.bin, program), args...)
 	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = c.dir, []string{}, &log, &log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	check(t, cmd.Start())
+	testkit.NoError(t, cmd.Start())
 	t.Cleanup(func() {
 		_ = cmd.Wait() // the test's context has killed it
 		if t.Failed() {
@@ -137,15 +139,4 @@ func (c *controlPlane) helm(t *testing.T, args ...string) error {
 		return errors.Join(err, errors.New(string(out)))
 	}
 	return nil
-}
-
-func await(t *testing.T, what string, try func() error) {
-	t.Helper()
-	limit := time.Now().Add(5 * time.Minute)
-	for err := try(); err != nil; err = try() {
-		if time.Now().After(limit) {
-			t.Fatalf("waiting for %s: %v", what, err)
-		}
-		time.Sleep(200 * time.Millisecond)
-	}
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/deploy/internal/deploytest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestAgentsRunInsideTheNodes(t *testing.T) {
@@ -19,7 +20,9 @@ func TestAgentsRunInsideTheNodes(t *testing.T) {
 			CREATE TABLE account AS SELECT 1 AS id, 100 AS balance
 			ALTER TABLE account ADD PRIMARY KEY (id), ALTER balance SET NOT NULL, OWNER TO app`)
 		o := install(t, n)
-		write := func(name, text string) { check(t, os.WriteFile(filepath.Join(o.dir, name), []byte(text), 0o600)) }
+		write := func(name, text string) {
+			testkit.NoError(t, os.WriteFile(filepath.Join(o.dir, name), []byte(text), 0o600))
+		}
 		setPassword := func(password string) {
 			write("bank.dsn", fmt.Sprintf("host=%s dbname=postgres user=app password='%s' sslmode=require", database.Address, password))
 		}

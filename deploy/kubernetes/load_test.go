@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 const (
@@ -47,7 +48,7 @@ func startLoad(o *operator) *load {
 		Endpoints:   []string{endpoint},
 		Credentials: assent.Credentials{TokenFile: filepath.Join(o.dir, "secure/admin.token"), CAFile: filepath.Join(o.dir, "secure/ca.pem")},
 	})
-	check(o.t, err)
+	testkit.NoError(o.t, err)
 	l := &load{operator: o, client: client}
 	o.t.Cleanup(func() {
 		l.clients.Wait()
@@ -98,10 +99,10 @@ func (l *load) audit() {
 	for bank, amount := range banks {
 		l.Await("the books of "+bank, func() error {
 			answer, err := prober.Get("https://" + bank + ".test:7081/accounts/1")
-			check(l.t, err)
+			testkit.NoError(l.t, err)
 			defer answer.Body.Close()
 			var account struct{ Balance int64 }
-			check(l.t, json.NewDecoder(answer.Body).Decode(&account))
+			testkit.NoError(l.t, json.NewDecoder(answer.Body).Decode(&account))
 			if want := balance + amount*l.committed.Load(); account.Balance != want {
 				return fmt.Errorf("the balance is %d, want %d", account.Balance, want)
 			}

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/assent-tx/assent/deploy/internal/deploytest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // operator runs the commands in the chart's README, sending Kubernetes commands to the
@@ -28,7 +29,7 @@ func (o *operator) follow(heading string) {
 	o.t.Helper()
 	o.t.Log(heading)
 	readme, err := os.ReadFile(chart + "/README.md")
-	check(o.t, err)
+	testkit.NoError(o.t, err)
 	block := regexp.MustCompile("(?s)\n## " + heading + "\n.*?```sh\n(.*?)```").FindSubmatch(readme)
 	if block == nil {
 		o.t.Fatal("the README has no commands under", heading)
@@ -93,14 +94,14 @@ func (o *operator) putSecret(name, source string) {
 		key, pattern = "", source+"/*"
 	}
 	files, err := filepath.Glob(filepath.Join(o.dir, pattern))
-	check(o.t, err)
+	testkit.NoError(o.t, err)
 	o.secrets[name] = map[string]string{}
 	for _, file := range files {
 		if strings.HasSuffix(file, "ca.key") {
 			o.t.Error("a CA's private key is exposed to the pods:", file)
 		}
 		content, err := os.ReadFile(file)
-		check(o.t, err)
+		testkit.NoError(o.t, err)
 		o.secrets[name][cmp.Or(key, filepath.Base(file))] = string(content)
 	}
 	if o.manifests != nil {
@@ -122,6 +123,6 @@ func (o *operator) run(line string) string {
 		host = p.Host
 	}
 	out, err := host.Run(o.shell(line))
-	check(o.t, err)
+	testkit.NoError(o.t, err)
 	return out
 }

@@ -20,6 +20,7 @@ import (
 	core "k8s.io/api/core/v1"
 
 	"github.com/assent-tx/assent/deploy/internal/deploytest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 const entrypoint = "/usr/bin/assent"
@@ -71,9 +72,9 @@ func (k *kubernetes) fsGroup() int { return int(*k.set.Spec.Template.Spec.Securi
 func (k *kubernetes) attach(claim string) string {
 	if k.claims[claim] == "" {
 		k.claims[claim] = k.t.TempDir()
-		check(k.t, os.Mkdir(filepath.Join(k.claims[claim], "lost+found"), 0o700))
+		testkit.NoError(k.t, os.Mkdir(filepath.Join(k.claims[claim], "lost+found"), 0o700))
 	}
-	check(k.t, filepath.Walk(k.claims[claim], func(path string, info fs.FileInfo, err error) error {
+	testkit.NoError(k.t, filepath.Walk(k.claims[claim], func(path string, info fs.FileInfo, err error) error {
 		if err != nil {
 			return err
 		}
@@ -109,17 +110,17 @@ func (k *kubernetes) projectVolumes() map[string]string {
 // project changes all files at once, through links: name -> ..data/name, ..data -> ..version.
 func (k *kubernetes) project(dir string, files map[string]string, mode *int32) {
 	version := ".." + rand.Text()
-	check(k.t, os.MkdirAll(filepath.Join(dir, version), 0o755))
+	testkit.NoError(k.t, os.MkdirAll(filepath.Join(dir, version), 0o755))
 	for name, content := range files {
 		file := filepath.Join(dir, version, name)
-		check(k.t, os.WriteFile(file, []byte(content), fs.FileMode(*cmp.Or(mode, new(int32(0o644)))|0o440)))
-		check(k.t, os.Chown(file, 0, k.fsGroup()))
+		testkit.NoError(k.t, os.WriteFile(file, []byte(content), fs.FileMode(*cmp.Or(mode, new(int32(0o644)))|0o440)))
+		testkit.NoError(k.t, os.Chown(file, 0, k.fsGroup()))
 		if err := os.Symlink("..data/"+name, filepath.Join(dir, name)); !errors.Is(err, fs.ErrExist) {
-			check(k.t, err)
+			testkit.NoError(k.t, err)
 		}
 	}
-	check(k.t, os.Symlink(version, filepath.Join(dir, "..next")))
-	check(k.t, os.Rename(filepath.Join(dir, "..next"), filepath.Join(dir, "..data")))
+	testkit.NoError(k.t, os.Symlink(version, filepath.Join(dir, "..next")))
+	testkit.NoError(k.t, os.Rename(filepath.Join(dir, "..next"), filepath.Join(dir, "..data")))
 }
 
 // prober skips certificate verification, like a kubelet.

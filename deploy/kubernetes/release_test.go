@@ -11,6 +11,9 @@ import (
 
 	apps "k8s.io/api/apps/v1"
 	core "k8s.io/api/core/v1"
+
+	"github.com/assent-tx/assent/deploy/internal/deploytest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // release is an installation of the chart on a real control plane. It stands in for the kubelets:
@@ -49,12 +52,12 @@ func (c *controlPlane) install(t *testing.T, namespace, chart string, flags ...s
 
 func (c *controlPlane) newRelease(t *testing.T, namespace string) *release {
 	r := &release{controlPlane: c, t: t, namespace: namespace, pods: map[string]*podState{}}
-	check(t, c.call("POST", "/api/v1/namespaces", "metadata: {name: "+namespace+", labels: {pod-security.kubernetes.io/enforce: restricted}}", nil))
+	testkit.NoError(t, c.call("POST", "/api/v1/namespaces", "metadata: {name: "+namespace+", labels: {pod-security.kubernetes.io/enforce: restricted}}", nil))
 	return r
 }
 
 func (r *release) install(chart string, flags ...string) {
-	check(r.t, r.helm(r.t, append([]string{"-n", r.namespace, "install", "assent", chart}, flags...)...))
+	testkit.NoError(r.t, r.helm(r.t, append([]string{"-n", r.namespace, "install", "assent", chart}, flags...)...))
 	r.awaitRollout()
 	for _, p := range r.pods {
 		p.started = time.Time{} // long ago
@@ -73,13 +76,13 @@ func (r *release) setPath() string {
 
 // restart is kubectl rollout restart.
 func (r *release) restart() {
-	check(r.t, r.call("PATCH", r.setPath(), fmt.Sprintf(`{"spec":{"template":{"metadata":{"annotations":{"restartedAt":%q}}}}}`, time.Now()), nil))
+	testkit.NoError(r.t, r.call("PATCH", r.setPath(), fmt.Sprintf(`{"spec":{"template":{"metadata":{"annotations":{"restartedAt":%q}}}}}`, time.Now()), nil))
 }
 
 // sync notes which pods are gone, and reports the status of the others.
 func (r *release) sync() {
 	var list core.PodList
-	check(r.t, r.call("GET", r.path("pods"), "", &list))
+	testkit.NoError(r.t, r.call("GET", r.path("pods"), "", &list))
 	for _, name := range slices.Backward(slices.Sorted(maps.Keys(r.pods))) {
 		if uid := r.pods[name].uid; uid != "" && !slices.ContainsFunc(list.Items, func(p core.Pod) bool { return string(p.UID) == uid }) {
 			r.noteDeletion(name)
@@ -132,9 +135,9 @@ func (r *release) noteDeletion(name string) {
 // The controller writes the status after it has tried to delete a pod, so that attempt is over by then.
 func (r *release) await(what string, holds func(apps.StatefulSet) bool) {
 	r.t.Helper()
-	await(r.t, what, func() error {
+	deploytest.Await(r.t, what, func() error {
 		var set apps.StatefulSet
-		check(r.t, r.call("GET", r.setPath(), "", &set))
+		testkit.NoError(r.t, r.call("GET", r.setPath(), "", &set))
 		r.sync()
 		if set.Status.ObservedGeneration != set.Generation || !holds(set) {
 			return fmt.Errorf("deleted %v, status %+v", r.deleted, set.Status)

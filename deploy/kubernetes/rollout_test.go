@@ -19,6 +19,7 @@ import (
 	"github.com/assent-tx/assent/deploy/internal/deploytest"
 	"github.com/assent-tx/assent/internal/node/auth/access"
 	"github.com/assent-tx/assent/internal/node/auth/login"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // releasedCommit has the chart that existing installations were made from.
@@ -34,7 +35,7 @@ func TestChartRollsOutOnARealControlPlane(t *testing.T) {
 	released := extractChart(t, releasedCommit)
 	for _, server := range versions {
 		bin, err := filepath.Abs(filepath.Dir(server))
-		check(t, err)
+		testkit.NoError(t, err)
 		t.Run(filepath.Base(filepath.Dir(bin)), func(t *testing.T) {
 			c := startControlPlane(t, bin)
 			t.Run("pace", func(t *testing.T) { testPace(c.install(t, "pace", released)) })
@@ -60,7 +61,7 @@ func extractChart(t *testing.T, commit string) string {
 // An upgrade deletes the next pod only when the others can resolve the new one.
 func testPace(r *release) {
 	r.realTime = true
-	check(r.t, r.upgrade("--set", "image.tag=next"))
+	testkit.NoError(r.t, r.upgrade("--set", "image.tag=next"))
 	r.awaitDeletion("assent-0")
 	r.expectSafe("assent-2", "assent-1", "assent-0")
 }
@@ -80,7 +81,7 @@ func testDegraded(r *release) {
 	t.Log("An image that does not start can be replaced")
 	r.fail("assent-2")
 	r.await("assent-0 to recover", func(apps.StatefulSet) bool { return r.pods["assent-0"].ready })
-	check(t, r.upgrade("--set", "image.tag=fixed"))
+	testkit.NoError(t, r.upgrade("--set", "image.tag=fixed"))
 	r.awaitDeletion("assent-2")
 	r.down = ""
 	r.awaitRollout()
@@ -88,13 +89,13 @@ func testDegraded(r *release) {
 
 	t.Log("Scaling restarts no pod, so it is allowed while one is down")
 	r.fail("assent-0")
-	check(t, r.upgrade("--set", "replicas=4"))
+	testkit.NoError(t, r.upgrade("--set", "replicas=4"))
 	r.await("the new pod", func(s apps.StatefulSet) bool { return s.Status.ReadyReplicas == 3 })
 	r.expectSafe()
 
 	t.Log("The override holds for one upgrade")
 	override := regexp.MustCompile(`unsafeUpgradeRevision=\d+`).FindString(fmt.Sprint(r.upgrade("--set", "image.tag=forced")))
-	check(t, r.upgrade("--set", "image.tag=forced", "--set", override))
+	testkit.NoError(t, r.upgrade("--set", "image.tag=forced", "--set", override))
 	r.awaitDeletion("assent-3")
 	if len(r.unsafe) == 0 {
 		t.Error("this Kubernetes waits for unready pods by itself: update the chart's README")
@@ -109,13 +110,13 @@ func testDegraded(r *release) {
 func testGuard(r *release) {
 	t := r.t
 	text, err := os.ReadFile("rollout-guard.yaml")
-	check(t, err)
+	testkit.NoError(t, err)
 	policy, binding, _ := strings.Cut(string(text), "\n---\n")
 	const admission = "/apis/admissionregistration.k8s.io/v1/"
-	check(t, r.call("POST", admission+"validatingadmissionpolicies?fieldValidation=Strict", policy, nil))
-	check(t, r.call("POST", admission+"validatingadmissionpolicybindings?fieldValidation=Strict", binding, nil))
+	testkit.NoError(t, r.call("POST", admission+"validatingadmissionpolicies?fieldValidation=Strict", policy, nil))
+	testkit.NoError(t, r.call("POST", admission+"validatingadmissionpolicybindings?fieldValidation=Strict", binding, nil))
 	r.fail("assent-0")
-	await(t, "the guard to take effect", func() error {
+	deploytest.Await(t, "the guard to take effect", func() error {
 		err := r.callAs("system:serviceaccount:kube-system:statefulset-controller", "DELETE", r.path("pods/assent-2?dryRun=All"), "", nil)
 		if err == nil || !strings.Contains(err.Error(), "keeps running") {
 			return fmt.Errorf("a dry run returns: %w", err)
@@ -128,7 +129,7 @@ func testGuard(r *release) {
 	r.expectSafe()
 
 	t.Log("Deleting the broken pod updates it, and the rollout continues once it is ready")
-	check(t, r.call("DELETE", r.path("pods/assent-0"), "", nil))
+	testkit.NoError(t, r.call("DELETE", r.path("pods/assent-0"), "", nil))
 	r.await("the new assent-0", func(s apps.StatefulSet) bool { return s.Status.UpdatedReplicas > 0 })
 	r.expectSafe("assent-0")
 	r.down = ""
@@ -149,10 +150,10 @@ func testGuard(r *release) {
 	r.expectSafe("assent-1", "assent-0")
 
 	t.Log("Scaling down is not held up")
-	check(t, r.upgrade("--set", "replicas=5"))
+	testkit.NoError(t, r.upgrade("--set", "replicas=5"))
 	r.awaitRollout()
 	r.fail("assent-3")
-	check(t, r.upgrade("--set", "replicas=3"))
+	testkit.NoError(t, r.upgrade("--set", "replicas=3"))
 	r.awaitRollout()
 }
 
@@ -160,30 +161,30 @@ func testGuard(r *release) {
 func testLogins(r *release) {
 	t := r.t
 	var pod core.Pod
-	check(t, r.call("GET", r.path("pods/assent-0"), "", &pod))
+	testkit.NoError(t, r.call("GET", r.path("pods/assent-0"), "", &pod))
 	const mount = "/var/run/secrets/kubernetes.io/serviceaccount"
 	if mounts := pod.Spec.Containers[0].VolumeMounts; mounts[len(mounts)-1].MountPath != mount || pod.Spec.ServiceAccountName != "assent" {
 		t.Fatalf("the pod has service account %q and mounts %+v", pod.Spec.ServiceAccountName, mounts)
 	}
 	tokenOf := func(account, audiences string) string {
 		var issued struct{ Status struct{ Token string } }
-		check(t, r.call("POST", r.path("serviceaccounts/"+account+"/token"), "spec: {audiences: ["+audiences+"]}", &issued))
+		testkit.NoError(t, r.call("POST", r.path("serviceaccounts/"+account+"/token"), "spec: {audiences: ["+audiences+"]}", &issued))
 		return issued.Status.Token
 	}
 	dir := t.TempDir()
-	check(t, os.Link(filepath.Join(r.dir, "ca.pem"), filepath.Join(dir, "ca.crt")))
-	check(t, os.WriteFile(filepath.Join(dir, "token"), []byte(tokenOf("assent", "")), 0o640))
+	testkit.NoError(t, os.Link(filepath.Join(r.dir, "ca.pem"), filepath.Join(dir, "ca.crt")))
+	testkit.NoError(t, os.WriteFile(filepath.Join(dir, "token"), []byte(tokenOf("assent", "")), 0o640))
 	readme, err := os.ReadFile(chart + "/README.md")
-	check(t, err)
+	testkit.NoError(t, err)
 	example := string(regexp.MustCompile("(?s)```yaml\n(issuers:.*?)```").FindSubmatch(readme)[1])
 	example = strings.NewReplacer("https://kubernetes.default.svc.cluster.local", r.url, mount, dir, "value: shop", "value: "+r.namespace).Replace(example)
 
 	logIn := func(identities string) (who *access.Identity, logged string, err error) {
 		var log strings.Builder
 		file := filepath.Join(dir, "identities.yaml")
-		check(t, os.WriteFile(file, []byte(identities), 0o600))
+		testkit.NoError(t, os.WriteFile(file, []byte(identities), 0o600))
 		ids, err := login.Open(file, slog.New(slog.NewTextHandler(&log, nil)))
-		check(t, err)
+		testkit.NoError(t, err)
 		who, err = ids.Token(t.Context(), tokenOf("default", "assent"))
 		return who, log.String(), err
 	}

@@ -13,6 +13,9 @@ import (
 
 	"go.yaml.in/yaml/v3"
 	core "k8s.io/api/core/v1"
+
+	"github.com/assent-tx/assent/deploy/internal/deploytest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // unzonedCommit has the last released chart that knew no zones.
@@ -33,9 +36,9 @@ func testZones(t *testing.T, c *controlPlane) {
 	}
 	r.install(extractChart(t, unzonedCommit), "--set", "agents.bank.kind=redis")
 
-	check(t, r.upgrade("--set", "image.tag=next"))
+	testkit.NoError(t, r.upgrade("--set", "image.tag=next"))
 	r.awaitRollout()
-	await(t, "the upgraded agent", func() error {
+	deploytest.Await(t, "the upgraded agent", func() error {
 		r.sync()
 		var agent core.Pod
 		err := r.call("GET", r.path("pods/assent-agent-bank-0"), "", &agent)
@@ -46,14 +49,14 @@ func testZones(t *testing.T, c *controlPlane) {
 	})
 
 	t.Log("New pods go to the empty zones, and all pods can look up their zone")
-	check(t, r.upgrade("--set", "replicas=5", "--set", "zoneLookupImage=curl"))
+	testkit.NoError(t, r.upgrade("--set", "replicas=5", "--set", "zoneLookupImage=curl"))
 	r.awaitRollout()
 	var found []string
 	for i := range 5 {
 		var pod core.Pod
-		check(t, r.call("GET", r.path(fmt.Sprint("pods/assent-", i)), "", &pod))
+		testkit.NoError(t, r.call("GET", r.path(fmt.Sprint("pods/assent-", i)), "", &pod))
 		settings, err := r.lookUpZone(&pod)
-		check(t, err)
+		testkit.NoError(t, err)
 		if settings["zone"] != zones[pod.Spec.NodeName] || settings["log-format"] != "json" {
 			t.Errorf("%s on %s has the settings %v", pod.Name, pod.Spec.NodeName, settings)
 		}
@@ -74,15 +77,15 @@ func (c *controlPlane) addMachine(t *testing.T, name, zone string) {
 	if zone != "" {
 		labels += fmt.Sprintf(", %s: %q", core.LabelTopologyZone, zone)
 	}
-	check(t, c.call("POST", "/api/v1/nodes", fmt.Sprintf(`
+	testkit.NoError(t, c.call("POST", "/api/v1/nodes", fmt.Sprintf(`
 metadata: {name: %s, labels: {%s}}
 status: {capacity: {cpu: 64, memory: 256Gi, pods: 100}}`, name, labels), nil))
-	check(t, c.call("PATCH", "/api/v1/nodes/"+name, `{"spec":{"taints":null}}`, nil)) // a new machine is tainted as not ready
+	testkit.NoError(t, c.call("PATCH", "/api/v1/nodes/"+name, `{"spec":{"taints":null}}`, nil)) // a new machine is tainted as not ready
 }
 
 // addVolume binds a claim to a volume that only some machines can attach.
 func (r *release) addVolume(claim, machines string) {
-	check(r.t, r.call("POST", "/api/v1/persistentvolumes", fmt.Sprintf(`
+	testkit.NoError(r.t, r.call("POST", "/api/v1/persistentvolumes", fmt.Sprintf(`
 metadata: {name: %s}
 spec:
   capacity: {storage: 10Gi}
@@ -90,7 +93,7 @@ spec:
   local: {path: /data}
   nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: %s, operator: In, values: [%s]}]}]}}`,
 		claim, core.LabelHostname, machines), nil))
-	check(r.t, r.call("POST", r.path("persistentvolumeclaims"), fmt.Sprintf(`
+	testkit.NoError(r.t, r.call("POST", r.path("persistentvolumeclaims"), fmt.Sprintf(`
 metadata: {name: %s, annotations: {pv.kubernetes.io/bind-completed: "yes"}}
 spec: {volumeName: %[1]s, accessModes: [ReadWriteOnce], resources: {requests: {storage: 10Gi}}}`, claim), nil))
 }
@@ -99,18 +102,18 @@ spec: {volumeName: %[1]s, accessModes: [ReadWriteOnce], resources: {requests: {s
 func (r *release) lookUpZone(pod *core.Pod) (settings map[string]any, err error) {
 	t, lookup := r.t, pod.Spec.InitContainers[0]
 	var issued struct{ Status struct{ Token string } }
-	check(t, r.call("POST", r.path("serviceaccounts/"+pod.Spec.ServiceAccountName+"/token"), "spec: {}", &issued))
+	testkit.NoError(t, r.call("POST", r.path("serviceaccounts/"+pod.Spec.ServiceAccountName+"/token"), "spec: {}", &issued))
 	var original core.ConfigMap
-	check(t, r.call("GET", r.path("configmaps/assent"), "", &original))
+	testkit.NoError(t, r.call("GET", r.path("configmaps/assent"), "", &original))
 
 	dirs, moves := map[string]string{}, []string{"https://kubernetes.default.svc", r.url}
 	for _, m := range lookup.VolumeMounts {
 		dirs[m.Name] = t.TempDir()
 		moves = append(moves, m.MountPath, dirs[m.Name])
 	}
-	check(t, os.WriteFile(filepath.Join(dirs["settings"], "assent.yaml"), []byte(original.Data["assent.yaml"]), 0o600))
-	check(t, os.WriteFile(filepath.Join(dirs["zone-lookup"], "token"), []byte(issued.Status.Token), 0o600))
-	check(t, os.Link(filepath.Join(r.dir, "ca.pem"), filepath.Join(dirs["zone-lookup"], "ca.crt")))
+	testkit.NoError(t, os.WriteFile(filepath.Join(dirs["settings"], "assent.yaml"), []byte(original.Data["assent.yaml"]), 0o600))
+	testkit.NoError(t, os.WriteFile(filepath.Join(dirs["zone-lookup"], "token"), []byte(issued.Status.Token), 0o600))
+	testkit.NoError(t, os.Link(filepath.Join(r.dir, "ca.pem"), filepath.Join(dirs["zone-lookup"], "ca.crt")))
 	cmd := exec.CommandContext(t.Context(), lookup.Command[0], lookup.Command[1], strings.NewReplacer(moves...).Replace(lookup.Command[2]))
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "MACHINE=" + pod.Spec.NodeName}
 	if out, err := cmd.CombinedOutput(); err != nil {
@@ -120,7 +123,7 @@ func (r *release) lookUpZone(pod *core.Pod) (settings map[string]any, err error)
 	mounts := pod.Spec.Containers[0].VolumeMounts
 	at := slices.IndexFunc(mounts, func(m core.VolumeMount) bool { return m.MountPath == "/etc/assent/settings" })
 	text, err := os.ReadFile(filepath.Join(dirs[mounts[at].Name], "assent.yaml"))
-	check(t, err)
-	check(t, yaml.Unmarshal(text, &settings))
+	testkit.NoError(t, err)
+	testkit.NoError(t, yaml.Unmarshal(text, &settings))
 	return settings, nil
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/deploy/internal/deploytest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // twoVersions returns a directory with the packages 1.2.3 and 1.2.4.
@@ -16,7 +17,7 @@ func twoVersions(t *testing.T, format string) string {
 	s := Spec{Root: deploytest.Root(t), Binary: deploytest.Binary(t), Arch: runtime.GOARCH, Date: date, Notices: []byte("notices")}
 	for _, s.Version = range []string{"v1.2.3", "v1.2.4"} {
 		_, err := s.write(dist, format)
-		ok(t, err)
+		testkit.NoError(t, err)
 	}
 	return dist
 }

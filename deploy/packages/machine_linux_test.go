@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 const patience = 3 * time.Minute
@@ -82,10 +84,10 @@ func newLab(t *testing.T) machine {
 	var complaints bytes.Buffer
 	holder.Stderr = &complaints
 	in, err := holder.StdinPipe()
-	ok(t, err)
+	testkit.NoError(t, err)
 	out, err := holder.StdoutPipe()
-	ok(t, err)
-	ok(t, holder.Start())
+	testkit.NoError(t, err)
+	testkit.NoError(t, holder.Start())
 	t.Cleanup(func() {
 		in.Close()
 		if err := holder.Wait(); err != nil {
@@ -94,7 +96,7 @@ func newLab(t *testing.T) machine {
 	})
 	var pid string
 	_, err = fmt.Fscan(out, &pid)
-	ok(t, err)
+	testkit.NoError(t, err)
 	return asRoot(t).within("nsenter", "--target", pid, "--mount", "--net", "--pid=/proc/"+pid+"/ns/pid_for_children")
 }
 

@@ -9,19 +9,13 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/deploy/internal/deploytest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
-
-func ok(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func read(t *testing.T, file string) string {
 	t.Helper()
 	content, err := os.ReadFile(file)
-	ok(t, err)
+	testkit.NoError(t, err)
 	return string(content)
 }
 
@@ -30,8 +24,8 @@ var date = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 // Two checkouts differ in their paths, and in the times and modes of their files.
 func TestSameBytesFromAnotherCheckout(t *testing.T) {
 	root, other := deploytest.Root(t), t.TempDir()
-	ok(t, os.CopyFS(filepath.Join(other, "deploy/packages"), os.DirFS(".")))
-	ok(t, os.WriteFile(filepath.Join(other, "LICENSE"), []byte(read(t, filepath.Join(root, "LICENSE"))), 0o600))
+	testkit.NoError(t, os.CopyFS(filepath.Join(other, "deploy/packages"), os.DirFS(".")))
+	testkit.NoError(t, os.WriteFile(filepath.Join(other, "LICENSE"), []byte(read(t, filepath.Join(root, "LICENSE"))), 0o600))
 	write := func(root string) []string {
 		files, err := Write(t.TempDir(), Spec{
 			Root: root, Binary: filepath.Join(root, "LICENSE"), Version: "v1.2.3", Arch: "arm64", Date: date, Notices: []byte("notices"),

@@ -12,6 +12,8 @@ import (
 
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/zip"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 const modulePath = "github.com/assent-tx/assent"
@@ -38,7 +40,7 @@ func TestGoInstallWorksFromGitAndProxy(t *testing.T) {
 	})
 	t.Run("proxy", func(t *testing.T) {
 		var packed strings.Builder
-		must(t, zip.CreateFromDir(&packed, module.Version{Path: modulePath, Version: version}, repo))
+		testkit.NoError(t, zip.CreateFromDir(&packed, module.Version{Path: modulePath, Version: version}, repo))
 		proxy, info := t.TempDir(), fmt.Sprintf(`{"Version":%q,"Time":%q}`, version, commitDate)
 		for name, text := range map[string]string{
 			"@latest":                 info,
@@ -62,12 +64,12 @@ func moduleCache(t *testing.T, users string) string {
 	t.Helper()
 	own := t.TempDir()
 	for _, dir := range []string{".", "github.com", "cache/download", "cache/download/github.com"} {
-		must(t, os.MkdirAll(filepath.Join(own, dir), 0o755))
+		testkit.NoError(t, os.MkdirAll(filepath.Join(own, dir), 0o755))
 		entries, err := os.ReadDir(filepath.Join(users, dir))
-		must(t, err)
+		testkit.NoError(t, err)
 		for _, e := range entries {
 			if !slices.Contains([]string{"cache", "github.com", "assent-tx"}, e.Name()) {
-				must(t, os.Symlink(filepath.Join(users, dir, e.Name()), filepath.Join(own, dir, e.Name())))
+				testkit.NoError(t, os.Symlink(filepath.Join(users, dir, e.Name()), filepath.Join(own, dir, e.Name())))
 			}
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/registry"
 
 	"github.com/assent-tx/assent/deploy/internal/deploytest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestVersionIsDerivedFromGitState(t *testing.T) {
@@ -76,7 +77,7 @@ func TestReleaseReplacesOnlyPreviousRelease(t *testing.T) {
 	for _, name := range []string{"assent_1", "assent_2"} {
 		stage := t.TempDir()
 		write(t, stage, name, name)
-		must(t, deliver(stage, out, io.Discard))
+		testkit.NoError(t, deliver(stage, out, io.Discard))
 		wantFiles(t, out, sumsFile, name, "assent_notes")
 		command(t, out, nil, "sha256sum", "--check", "--strict", sumsFile)
 	}
@@ -84,7 +85,7 @@ func TestReleaseReplacesOnlyPreviousRelease(t *testing.T) {
 
 func TestEveryLinkedModuleHasItsLicence(t *testing.T) {
 	text, err := notices(t.Context(), deploytest.Root(t), allTargets[0])
-	must(t, err)
+	testkit.NoError(t, err)
 	for part, want := range map[string]bool{
 		"== Go/LICENSE\n": true, "== github.com/hashicorp/raft@v": true, "Mozilla Public License": true,
 		"/internal/arenaskl/LICENSE\n": true, "/NOTICE\n": true, "notice_response.go": false, "chromedp": false,
@@ -127,7 +128,7 @@ func serveRegistry(t *testing.T) (address string) {
 func wantFiles(t *testing.T, dir string, want ...string) {
 	t.Helper()
 	got, err := fs.Glob(os.DirFS(dir), "*")
-	must(t, err)
+	testkit.NoError(t, err)
 	if slices.Sort(want); !slices.Equal(got, want) {
 		t.Errorf("files %v, want %v", got, want)
 	}

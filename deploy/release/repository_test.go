@@ -14,6 +14,7 @@ import (
 
 	"github.com/assent-tx/assent/deploy/internal/deploytest"
 	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // commitDate is fixed so that identical files yield the same version and hit Go's build cache.
@@ -25,19 +26,12 @@ var gitEnv = []string{
 	"GIT_COMMITTER_NAME=test", "GIT_COMMITTER_EMAIL=test@example.com", "GIT_COMMITTER_DATE=" + commitDate,
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func command(t *testing.T, dir string, env []string, program string, args ...string) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Minute)
 	defer cancel()
 	out, err := output(ctx, dir, env, program, args...)
-	must(t, err)
+	testkit.NoError(t, err)
 	return out
 }
 
@@ -49,14 +43,14 @@ func git(t *testing.T, dir string, args ...string) string {
 func write(t *testing.T, dir, name, text string) {
 	t.Helper()
 	file := filepath.Join(dir, name)
-	must(t, os.MkdirAll(filepath.Dir(file), 0o755))
-	must(t, os.WriteFile(file, []byte(text), 0o644))
+	testkit.NoError(t, os.MkdirAll(filepath.Dir(file), 0o755))
+	testkit.NoError(t, os.WriteFile(file, []byte(text), 0o644))
 }
 
 func read(t *testing.T, dir, name string) string {
 	t.Helper()
 	data, err := os.ReadFile(filepath.Join(dir, name))
-	must(t, err)
+	testkit.NoError(t, err)
 	return string(data)
 }
 
@@ -81,7 +75,7 @@ func repository(t *testing.T) (dir, commit string) {
 func wantVersion(t *testing.T, answer, version, commit string) {
 	t.Helper()
 	var got map[string]string
-	must(t, json.Unmarshal([]byte(answer), &got))
+	testkit.NoError(t, json.Unmarshal([]byte(answer), &got))
 	if got["version"] != version || got["commit"] != commit || got["date"] != commitDate || got["level"] != strconv.Itoa(txn.Level) {
 		t.Errorf("want %s of commit %s: %s", version, commit, answer)
 	}

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // checkoutWithSDKs returns a checkout in which the build.sh of every SDK runs script. TestWholeReleaseIsCompleteAndReproducible runs the
@@ -19,7 +21,7 @@ func checkoutWithSDKs(t *testing.T, script string) string {
 	for _, k := range allSDKs {
 		name := filepath.Join("sdk", k.name, "build.sh")
 		write(t, tree, name, "#!/bin/sh\nname="+k.name+"\n"+script+"\n")
-		must(t, os.Chmod(filepath.Join(tree, name), 0o755))
+		testkit.NoError(t, os.Chmod(filepath.Join(tree, name), 0o755))
 	}
 	repo, _ := repositoryOf(t, tree)
 	return repo
@@ -29,7 +31,7 @@ func TestSDKsAreReleasedWithChecksums(t *testing.T) {
 	o := options{root: checkoutWithSDKs(t, `echo "$SOURCE_DATE_EPOCH $(umask)" >"$2/assent-$name-$1"`), out: t.TempDir(), targets: "java,python typescript,java"}
 	want := func(version string) {
 		t.Helper()
-		must(t, release(t.Context(), o, io.Discard))
+		testkit.NoError(t, release(t.Context(), o, io.Discard))
 		wantFiles(t, o.out, sumsFile, "assent-java-"+version, "assent-python-"+version, "assent-typescript-"+version)
 		if out := command(t, o.out, []string{"LC_ALL=C"}, "sha256sum", "--check", "--strict", sumsFile); strings.Count(out, ": OK") != 3 {
 			t.Errorf("want three checksums:\n%s", out)

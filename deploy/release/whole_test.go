@@ -21,6 +21,8 @@ import (
 	cdx "github.com/CycloneDX/cyclonedx-go"
 	"github.com/google/go-containerregistry/pkg/name"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 var only = flag.String("targets", "", "the targets of TestWholeReleaseIsCompleteAndReproducible, with linux among them (default: all)")
@@ -37,11 +39,11 @@ var sdkFiles = map[string][]string{
 
 func TestWholeReleaseIsCompleteAndReproducible(t *testing.T) {
 	targets, sdks, err := parseTargets(*only)
-	must(t, err)
+	testkit.NoError(t, err)
 	repo, commit := repository(t)
 	o := options{root: repo, out: t.TempDir(), version: "v1.2.3", targets: *only, push: serveRegistry(t) + "/assent"}
 	var log strings.Builder
-	must(t, release(t.Context(), o, io.MultiWriter(&log, t.Output())))
+	testkit.NoError(t, release(t.Context(), o, io.MultiWriter(&log, t.Output())))
 
 	files := []string{"assent_1.2.3_image.tar"}
 	for _, k := range sdks {
@@ -75,9 +77,9 @@ func TestWholeReleaseIsCompleteAndReproducible(t *testing.T) {
 
 	t.Run("pushed", func(t *testing.T) {
 		tag, err := name.NewTag(o.push + ":1.2.3")
-		must(t, err)
+		testkit.NoError(t, err)
 		pushed, err := remote.Head(tag, remote.WithContext(t.Context()))
-		must(t, err)
+		testkit.NoError(t, err)
 		if !strings.Contains(log.String(), pushed.Digest.String()) {
 			t.Errorf("the registry has another image: %s", pushed.Digest)
 		}
@@ -88,7 +90,7 @@ func TestWholeReleaseIsCompleteAndReproducible(t *testing.T) {
 		git(t, repo, "worktree", "add", again.root, o.version)
 		t.Setenv("GOAMD64", "v3")
 		t.Setenv("GOFLAGS", "-tags=failpoints")
-		must(t, release(t.Context(), again, io.Discard))
+		testkit.NoError(t, release(t.Context(), again, io.Discard))
 		if first, second := read(t, o.out, sumsFile), read(t, again.out, sumsFile); first != second {
 			t.Errorf("first:\n%s\nthen:\n%s", first, second)
 		}
@@ -111,9 +113,9 @@ func unpack(t *testing.T, archive string) (dir string) {
 		return dir
 	}
 	files, err := zip.OpenReader(archive)
-	must(t, err)
+	testkit.NoError(t, err)
 	defer files.Close()
-	must(t, os.CopyFS(dir, files))
+	testkit.NoError(t, os.CopyFS(dir, files))
 	return dir
 }
 
@@ -125,12 +127,12 @@ func checkContents(t *testing.T, target target, binary, bomText, licences string
 		t.Error("the binary has grown: README.md says how to see what is in it")
 	}
 	info, err := buildinfo.Read(strings.NewReader(binary))
-	must(t, err)
+	testkit.NoError(t, err)
 	if text := info.String(); !strings.Contains(text, "GOOS="+target.os) || !strings.Contains(text, "GOARCH="+target.arch) {
 		t.Errorf("built with %v", info.Settings)
 	}
 	var bom cdx.BOM
-	must(t, cdx.NewBOMDecoder(strings.NewReader(bomText), cdx.BOMFileFormatJSON).Decode(&bom))
+	testkit.NoError(t, cdx.NewBOMDecoder(strings.NewReader(bomText), cdx.BOMFileFormatJSON).Decode(&bom))
 	if sum := (*bom.Metadata.Component.Hashes)[0].Value; sum != fmt.Sprintf("%x", sha256.Sum256([]byte(binary))) {
 		t.Errorf("the SBOM describes a different binary: %s", sum)
 	}
@@ -147,7 +149,7 @@ func checkContents(t *testing.T, target target, binary, bomText, licences string
 func runOnLinux(t *testing.T, dir, arch, version, commit string) {
 	t.Helper()
 	file, err := elf.Open(filepath.Join(dir, "assent"))
-	must(t, err)
+	testkit.NoError(t, err)
 	defer file.Close()
 	if file.Section(".dynamic") != nil || file.Section(".symtab") != nil {
 		t.Error("the binary is not static and stripped")

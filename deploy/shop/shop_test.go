@@ -16,14 +16,8 @@ import (
 
 	"github.com/assent-tx/assent/deploy/internal/deploytest"
 	"github.com/assent-tx/assent/internal/node/server/rest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // site has the page's machines by their addresses there, and the workstation.
 type site struct {
@@ -60,14 +54,14 @@ func newSite(t *testing.T, n *deploytest.Network) *site {
 
 func (s *site) host(name string) *deploytest.Host {
 	h := s.Host(name)
-	check(s.t, os.Mkdir(filepath.Join(s.homes, h.Address), 0o700))
+	testkit.NoError(s.t, os.Mkdir(filepath.Join(s.homes, h.Address), 0o700))
 	return h
 }
 
 // blocks returns the page's code blocks in a language, with the site's addresses.
 func (s *site) blocks(language string, want int) (blocks []string) {
 	page, err := os.ReadFile(filepath.Join(s.checkout, "docs/start/deploy-the-shop.md"))
-	check(s.t, err)
+	testkit.NoError(s.t, err)
 	for _, match := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
 		blocks = append(blocks, s.addresses.Replace(match[1]))
 	}
@@ -99,7 +93,7 @@ func (s *site) shell(h *deploytest.Host, script string) deploytest.Container {
 func (s *site) run(script string) string {
 	s.t.Helper()
 	out, err := s.desk.Run(s.shell(s.desk, script))
-	check(s.t, err)
+	testkit.NoError(s.t, err)
 	return out
 }
 
@@ -127,7 +121,7 @@ func (s *site) order(block string) {
 // leader also checks that the nodes are fully protected, and in different zones.
 func (s *site) leader() string {
 	var c rest.Cluster
-	check(s.t, json.Unmarshal([]byte(s.run("assent cluster status -o json")), &c))
+	testkit.NoError(s.t, json.Unmarshal([]byte(s.run("assent cluster status -o json")), &c))
 	zones := map[string]bool{}
 	for _, n := range c.Nodes {
 		if n.Zone != "" && n.Protection == "full" {
@@ -147,7 +141,7 @@ func TestShopIsDeployedAsThePageSays(t *testing.T) {
 		steps, orders := s.blocks("sh", 6), s.blocks("console", 2)
 		prepare, serve, connect, shop := strings.Join(steps[:3], ""), steps[3], steps[4], steps[5]
 		ca := s.machines["database"].StartPostgres("")
-		check(t, os.WriteFile(filepath.Join(s.homes, s.desk.Address, "db-ca.pem"), ca, 0o644))
+		testkit.NoError(t, os.WriteFile(filepath.Join(s.homes, s.desk.Address, "db-ca.pem"), ca, 0o644))
 
 		s.login = regexp.MustCompile(`ASSENT_\w+=\S+`).FindAllString(s.run("cd /checkout\n"+prepare), -1)
 		start := func(name, script string) *deploytest.Process {

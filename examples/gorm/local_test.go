@@ -12,13 +12,14 @@ import (
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/assenttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestLocalCommitStoresOnlyPaidOrders(t *testing.T) {
 	c, db := startShop(t)
 	bank := c.Service("bank")
-	check(t, CommitOrder(t.Context(), c.Client, db, Order{ID: "plain", Price: 30}))
-	check(t, CommitOrder(t.Context(), c.Client, db.Session(&gorm.Session{PrepareStmt: true}), Order{ID: "prepared", Price: 30}))
+	testkit.NoError(t, CommitOrder(t.Context(), c.Client, db, Order{ID: "plain", Price: 30}))
+	testkit.NoError(t, CommitOrder(t.Context(), c.Client, db.Session(&gorm.Session{PrepareStmt: true}), Order{ID: "prepared", Price: 30}))
 	bank.Committed(2)
 
 	bank.Answer(assenttest.No("insufficient funds"))
@@ -27,7 +28,7 @@ func TestLocalCommitStoresOnlyPaidOrders(t *testing.T) {
 	}
 
 	var stored []string
-	check(t, db.Model(&Order{}).Order("id").Pluck("id", &stored).Error)
+	testkit.NoError(t, db.Model(&Order{}).Order("id").Pluck("id", &stored).Error)
 	if !slices.Equal(stored, []string{"plain", "prepared"}) {
 		t.Fatalf("the stored orders are %q, want only the paid ones", stored)
 	}
@@ -36,7 +37,7 @@ func TestLocalCommitStoresOnlyPaidOrders(t *testing.T) {
 func TestNestedTransactionThatFailsPaysNothing(t *testing.T) {
 	_, db := startShop(t)
 	r := assenttest.NewRecorder(t)
-	check(t, Atomic(t.Context(), r.Client, db, "cart/1", func(tx *gorm.DB) error {
+	testkit.NoError(t, Atomic(t.Context(), r.Client, db, "cart/1", func(tx *gorm.DB) error {
 		soldOut := errors.New("sold out")
 		err := tx.Transaction(func(tx *gorm.DB) error { return errors.Join(addOrder(tx, Order{ID: "undone", Price: 300}), soldOut) })
 		if !errors.Is(err, soldOut) {
@@ -46,7 +47,7 @@ func TestNestedTransactionThatFailsPaysNothing(t *testing.T) {
 	}))
 
 	var stored []string
-	check(t, db.Model(&Order{}).Pluck("id", &stored).Error)
+	testkit.NoError(t, db.Model(&Order{}).Pluck("id", &stored).Error)
 	paid := r.Submissions()[0].Operations
 	if !slices.Equal(stored, []string{"kept"}) || len(paid) != 1 || fmt.Sprintf("%s", paid[0].Payload) != `{"account":1,"amount":1,"op":"debit"}` {
 		t.Fatalf("the stored orders are %q, and the payments %+v; want only the kept one", stored, paid)

@@ -14,20 +14,14 @@ import (
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/assenttest"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func startShop(t *testing.T) (*assenttest.Coordinator, *gorm.DB) {
 	dsn := pgtest.Start(t).DSN("postgres")
 	db, err := gorm.Open(postgres.Open(dsn))
-	check(t, err)
-	check(t, db.AutoMigrate(&Order{}))
+	testkit.NoError(t, err)
+	testkit.NoError(t, db.AutoMigrate(&Order{}))
 	c := assenttest.Start(t)
 	c.StartAgent("shop-db", dsn)
 	return c, db
@@ -36,7 +30,7 @@ func startShop(t *testing.T) (*assenttest.Coordinator, *gorm.DB) {
 func TestOnlyPaidOrdersAreStored(t *testing.T) {
 	c, db := startShop(t)
 	bank := c.Service("bank")
-	check(t, PlaceOrder(t.Context(), c.Client, db, Order{ID: "paid", Price: 30}))
+	testkit.NoError(t, PlaceOrder(t.Context(), c.Client, db, Order{ID: "paid", Price: 30}))
 	bank.Committed(1)
 
 	bank.Answer(assenttest.No("insufficient funds"))
@@ -46,7 +40,7 @@ func TestOnlyPaidOrdersAreStored(t *testing.T) {
 
 	var stored []string
 	for deadline := time.Now().Add(time.Minute); len(stored) == 0 && time.Now().Before(deadline); {
-		check(t, db.Model(&Order{}).Pluck("id", &stored).Error) // db still works outside of branches
+		testkit.NoError(t, db.Model(&Order{}).Pluck("id", &stored).Error) // db still works outside of branches
 	}
 	if !slices.Equal(stored, []string{"paid"}) {
 		t.Fatalf("the stored orders are %q, want only the paid one", stored)

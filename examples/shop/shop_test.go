@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestReadmeQuotesTheShopsFiles(t *testing.T) {
@@ -212,13 +213,12 @@ func shell(t *testing.T, command string) string {
 
 func awaitOutput(t *testing.T, command, want string) {
 	t.Helper()
-	deadline := time.Now().Add(time.Minute)
-	for got := shell(t, command); got != want; got = shell(t, command) {
-		if time.Now().After(deadline) {
-			t.Fatalf("%s printed\n%swant\n%s", command, got, want)
+	testkit.Eventually(t, func() error {
+		if got := shell(t, command); got != want {
+			return fmt.Errorf("%s printed\n%swant\n%s", command, got, want)
 		}
-		time.Sleep(50 * time.Millisecond)
-	}
+		return nil
+	})
 }
 
 func readmeBlock(t *testing.T, page, language string) string {

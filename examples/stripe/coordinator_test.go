@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/freeport"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 	"github.com/assent-tx/assent/participant"
@@ -31,20 +32,10 @@ type shop struct {
 	restartAdapter func()
 }
 
-func must[T any](value T, err error) func(*testing.T) T {
-	return func(t *testing.T) T {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return value
-	}
-}
-
 func newShop(ctx context.Context, t *testing.T) *shop {
 	s := &shop{account: newAccount(t)}
-	dir, address := t.TempDir(), must(freeport.Address())(t)
-	_, page, _ := strings.Cut(string(must(os.ReadFile("../../docs/guides/sagas.md"))(t)), "\n## Calling a real provider\n")
+	dir, address := t.TempDir(), testkit.Value(freeport.Address())(t)
+	_, page, _ := strings.Cut(string(testkit.Value(os.ReadFile("../../docs/guides/sagas.md"))(t)), "\n## Calling a real provider\n")
 	page = strings.NewReplacer("127.0.0.1:8090", address, "=payments.headers", "="+filepath.Join(dir, "payments.headers")).Replace(page)
 	quoted := func(after, until string) string {
 		_, rest, found := strings.Cut(page, after)
@@ -60,7 +51,7 @@ func newShop(ctx context.Context, t *testing.T) *shop {
 		stop()
 		cmd := exec.Command(filepath.Join(binDir, "stripe"), "-listen", address, "-db", filepath.Join(dir, "payments.db"), "-stripe", s.url)
 		cmd.Env = []string{"STRIPE_API_KEY=" + testAPIKey, "ADAPTER_TOKEN=" + testToken}
-		stop = must(start(address, cmd))(t)
+		stop = testkit.Value(start(address, cmd))(t)
 	}
 	s.restartAdapter()
 	t.Cleanup(func() { stop() })
@@ -70,7 +61,7 @@ func newShop(ctx context.Context, t *testing.T) *shop {
 	}))
 	t.Cleanup(warehouse.Close)
 
-	coordinator := must(serveproc.New(filepath.Join(binDir, "assent"), filepath.Join(dir, "data"), "--shards", "1", "--credential", quoted("--credential ", "\n")))(t)
+	coordinator := testkit.Value(serveproc.New(filepath.Join(binDir, "assent"), filepath.Join(dir, "data"), "--shards", "1", "--credential", quoted("--credential ", "\n")))(t)
 	t.Cleanup(coordinator.Kill)
 	var payments participant.Registration
 	var submission struct{ Operations [1]assent.Operation }
@@ -87,7 +78,7 @@ func newShop(ctx context.Context, t *testing.T) *shop {
 		t.Fatal(err)
 	}
 	s.charge = submission.Operations[0]
-	s.client = must(assent.New(assent.Config{Endpoints: []string{coordinator.URL}}))(t)
+	s.client = testkit.Value(assent.New(assent.Config{Endpoints: []string{coordinator.URL}}))(t)
 	t.Cleanup(s.client.Close)
 	return s
 }

@@ -12,11 +12,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"github.com/assent-tx/assent/internal/node/auth/pki"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestPasswordFollowsItsFile(t *testing.T) {
 	c := &Connection{DSNFile: filepath.Join(t.TempDir(), "dsn")}
-	write := func(text string) { must(0, os.WriteFile(c.DSNFile, []byte(text), 0o600)) }
+	write := func(text string) { testkit.Must(0, os.WriteFile(c.DSNFile, []byte(text), 0o600)) }
 	parse := func() (*URL, error) {
 		dsn, err := c.ReadDSN()
 		if err != nil {
@@ -26,7 +27,7 @@ func TestPasswordFollowsItsFile(t *testing.T) {
 	}
 	var log strings.Builder
 	write("db://app:secret1@a")
-	p := c.WatchURL(must(parse()), parse, slog.New(slog.NewTextHandler(&log, nil)))
+	p := c.WatchURL(testkit.Must(parse()), parse, slog.New(slog.NewTextHandler(&log, nil)))
 	for _, step := range []struct{ file, want, logged string }{
 		{"db://app:secret1@a", "secret1", ""},
 		{"db://app:secret2@a", "secret2", "the password has changed"},
@@ -54,10 +55,10 @@ func TestPasswordFollowsItsFile(t *testing.T) {
 func TestExpiryOfTheDatabaseCertificateIsExported(t *testing.T) {
 	dir, now := t.TempDir(), time.Now()
 	c := &Connection{DSNCert: filepath.Join(dir, "cert"), DSNKey: filepath.Join(dir, "key")}
-	gauge, ca := c.certificateCollectors()[0], must(pki.NewAuthority("ca", now))
+	gauge, ca := c.certificateCollectors()[0], testkit.Must(pki.NewAuthority("ca", now))
 	for _, lifetime := range []time.Duration{time.Hour, 48 * time.Hour} {
-		pair := must(ca.Issue(pki.Client, now, lifetime, "app"))
-		must(0, errors.Join(os.WriteFile(c.DSNCert, pair.Cert, 0o600), os.WriteFile(c.DSNKey, pair.Key, 0o600)))
+		pair := testkit.Must(ca.Issue(pki.Client, now, lifetime, "app"))
+		testkit.Must(0, errors.Join(os.WriteFile(c.DSNCert, pair.Cert, 0o600), os.WriteFile(c.DSNKey, pair.Key, 0o600)))
 		if got, want := int64(testutil.ToFloat64(gauge)), now.Add(lifetime).Unix(); got != want {
 			t.Errorf("valid for %v: got %d, want %d", lifetime, got, want)
 		}

@@ -15,25 +15,19 @@ import (
 
 	"github.com/assent-tx/assent/internal/node/auth/pki"
 	"github.com/assent-tx/assent/internal/protocol/signature"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
-
-func must[T any](value T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return value
-}
 
 func TestListenerAuthenticatesCallsAndReloadsCertificates(t *testing.T) {
 	dir, now := t.TempDir(), time.Now()
 	write := func(name string, text []byte) string {
 		file := filepath.Join(dir, name)
-		return must(file, os.WriteFile(file, text, 0o600))
+		return testkit.Must(file, os.WriteFile(file, text, 0o600))
 	}
-	first, second := must(pki.NewAuthority("first", now)), must(pki.NewAuthority("second", now))
+	first, second := testkit.Must(pki.NewAuthority("first", now)), testkit.Must(pki.NewAuthority("second", now))
 	key := signature.NewClusterKey().Derive("bank")
 	protect := func(by *pki.Authority) Protection {
-		own := must(by.Issue(pki.Server, now, time.Hour, "127.0.0.1"))
+		own := testkit.Must(by.Issue(pki.Server, now, time.Hour, "127.0.0.1"))
 		return Protection{
 			ServiceKeyFile: write("service.key", []byte(key.Text())), TLSCert: write("own.pem", own.Cert), TLSKey: write("own.key", own.Key),
 			CallerCA: write("ca.pem", by.Cert), CallerName: []string{"node.example"},
@@ -42,7 +36,7 @@ func TestListenerAuthenticatesCallsAndReloadsCertificates(t *testing.T) {
 	coordinator := httptest.NewServer(&fakeCoordinator{put: make(chan struct{}, 8)})
 	defer coordinator.Close()
 	ctx, cancel := context.WithCancel(t.Context())
-	a := must(Start(ctx, &Settings{Service: "bank", Database: &holding{}, Listen: "127.0.0.1:0", Coordinator: coordinator.URL, Protection: protect(first)}, &Process{
+	a := testkit.Must(Start(ctx, &Settings{Service: "bank", Database: &holding{}, Listen: "127.0.0.1:0", Coordinator: coordinator.URL, Protection: protect(first)}, &Process{
 		Registry: prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler), Guard: func(h http.Handler, _ string) http.Handler { return h },
 	}))
 	ended := make(chan error)
@@ -59,10 +53,10 @@ func TestListenerAuthenticatesCallsAndReloadsCertificates(t *testing.T) {
 		t.Helper()
 		secure := &tls.Config{RootCAs: trusted.Pool()}
 		if by != nil {
-			cert := must(must(by.Issue(pki.Client, now, time.Hour, name)).TLS())
+			cert := testkit.Must(testkit.Must(by.Issue(pki.Client, now, time.Hour, name)).TLS())
 			secure.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &cert, nil }
 		}
-		r := must(http.NewRequest("GET", a.URL+at, nil))
+		r := testkit.Must(http.NewRequest("GET", a.URL+at, nil))
 		signature.Sign(r.Header, keys, signature.InDoubt, now, nil)
 		got := 0 // no connection
 		resp, err := (&http.Transport{TLSClientConfig: secure, DisableKeepAlives: true}).RoundTrip(r)

@@ -25,6 +25,7 @@ import (
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/node/server/rest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -131,21 +132,7 @@ func (a *agency) called(want ...string) {
 func (a *agency) send(route, body string) (int, string) {
 	a.Helper()
 	method, path, _ := strings.Cut(route, " ")
-	r, err := http.NewRequestWithContext(a.Context(), method, "http://"+a.m.HTTP.String()+path, strings.NewReader(strings.ReplaceAll(body, "URL", a.services.URL)))
-	if err != nil {
-		a.Fatal(err)
-	}
-	r.Header.Set("Content-Type", "application/json")
-	resp, err := a.services.Client().Do(r)
-	if err != nil {
-		a.Fatal(err)
-	}
-	defer resp.Body.Close()
-	text, err := io.ReadAll(resp.Body)
-	if err != nil {
-		a.Fatal(err)
-	}
-	return resp.StatusCode, string(text)
+	return testkit.Send(a.Context(), a, method, "http://"+a.m.HTTP.String()+path, strings.ReplaceAll(body, "URL", a.services.URL))
 }
 
 func ask[A any](a *agency, route, body string) (answer A) {

@@ -3,25 +3,18 @@ package node
 import (
 	"slices"
 	"strconv"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func (a *agency) metric(series string) float64 {
 	a.Helper()
-	_, text := a.send("GET /metrics", "")
-	_, text, _ = strings.Cut(text, "\nassent_"+series+" ")
-	text, _, _ = strings.Cut(text, "\n")
-	v, err := strconv.ParseFloat(text, 64)
-	if err != nil {
-		a.Fatalf("there is no %s", series)
-	}
-	return v
+	return testkit.Metric(a, testkit.Get(a, a.m.URL()+"/metrics"), "assent_"+series)
 }
 
 func (a *agency) shows(series, want string) {

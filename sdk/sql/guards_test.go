@@ -4,7 +4,8 @@ package sdksql_test
 
 import (
 	"testing"
-	"time"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // wantEveryCallRejected includes the calls of a branch that has committed.
@@ -45,14 +46,13 @@ func loadingDump(t *testing.T, b *bank) {
 func fsyncTurnedOff(t *testing.T, b *bank) {
 	setFsync := func(to string) {
 		b.exec(`ALTER SYSTEM SET fsync = `+to, `SELECT pg_reload_conf()`)
-		for deadline, tick := time.Now().Add(time.Minute), time.Tick(5*time.Millisecond); ; <-tick {
-			got, err := b.server.Query(t.Context(), b.name, `SHOW fsync`) // a new session sees it only after the others were signaled
-			if got == to {
-				return
-			}
-			if time.Now().After(deadline) {
-				t.Fatalf("fsync = %q, %v; want %s", got, err, to)
-			}
+		var got string
+		var err error
+		if !testkit.Poll(func() bool {
+			got, err = b.server.Query(t.Context(), b.name, `SHOW fsync`) // a new session sees it only after the others were signaled
+			return got == to
+		}) {
+			t.Fatalf("fsync = %q, %v; want %s", got, err, to)
 		}
 	}
 	c, prepared := b.committed(), newBranch(operation{})

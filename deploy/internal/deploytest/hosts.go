@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 const (
@@ -90,16 +92,21 @@ func (n *Network) ip(format string, args ...any) {
 	}
 }
 
-// Await calls try until it succeeds. After two minutes it fails the test with the last error.
+// Await is [Await] for the test that the network belongs to.
 func (n *Network) Await(what string, try func() error) {
 	n.t.Helper()
-	limit := time.Now().Add(waitTimeout)
-	for err := try(); err != nil; err = try() {
-		if time.Now().After(limit) {
-			n.t.Fatalf("waiting for %s: %v", what, err)
+	Await(n.t, what, try)
+}
+
+// Await waits until try returns nil, for as long as a rollout may take.
+func Await(t testing.TB, what string, try func() error) {
+	t.Helper()
+	testkit.Poller{Timeout: 5 * time.Minute, Interval: 100 * time.Millisecond}.Eventually(t, func() error {
+		if err := try(); err != nil {
+			return fmt.Errorf("waiting for %s: %w", what, err)
 		}
-		time.Sleep(100 * time.Millisecond)
-	}
+		return nil
+	})
 }
 
 const waitTimeout = 2 * time.Minute

@@ -17,6 +17,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/agent/publish"
 	"github.com/assent-tx/assent/internal/test/support/kafkatest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/localserver"
 )
 
@@ -62,11 +63,11 @@ func testReplicaCrash(t *testing.T) {
 	nodes := startCluster(t)
 	f := &fixture{T: t, service: "events", topic: "orders", kafka: &kafkatest.Broker{Addr: nodes[0].Address}}
 	client, err := f.kafka.Client()
-	f.must(err)
+	testkit.NoError(f, err)
 	defer client.Close()
 	defer func() { t.Logf("the agent's log:\n%s", f.logs.String()) }()
 	f.admin = kadm.NewClient(client)
-	f.await("three brokers", func() bool {
+	poller.Await(f, "three brokers", func() bool {
 		_, err := f.admin.CreateTopic(f.Context(), 3, 3, nil, f.topic)
 		return err == nil
 	})
@@ -84,11 +85,11 @@ func testReplicaCrash(t *testing.T) {
 	})
 	progress := func() {
 		goal := delivered.Load() + 50
-		f.await("progress", func() bool {
+		poller.Await(f, "progress", func() bool {
 			ctx, cancel := context.WithTimeout(f.Context(), time.Second)
 			defer cancel()
 			op, err := publish.Decode[destination](f.pair(0))
-			f.must(err)
+			testkit.NoError(f, err)
 			if err := a.broker.Validate(ctx, op); publish.IsRefusal(err) {
 				t.Errorf("refused: %v", err)
 			}

@@ -23,6 +23,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/assent-tx/assent/internal/test/support/kafkatest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -153,7 +154,7 @@ func TestAgentCrashAtEveryStepPublishesOnce(t *testing.T) {
 		}
 		f.audit(f.topic, calls...)
 		all, err := f.kafka.ReadUncommitted(f.ctx(), f.topic)
-		if f.must(err); len(all) <= 2*len(calls) {
+		if testkit.NoError(f, err); len(all) <= 2*len(calls) {
 			f.Error("no attempt was aborted after its messages were written")
 		}
 	})
@@ -274,7 +275,7 @@ func TestStandbyDoesNotFence(t *testing.T) {
 	active := f.open()
 	f.deliverAll(active, before...)
 	standby := f.open()
-	f.must(standby.Validate(f.ctx(), after[0]))
+	testkit.NoError(f, standby.Validate(f.ctx(), after[0]))
 	f.deliverAll(active, after...)
 	if n := testutil.ToFloat64(active.broker.metrics.fenced); n > 0 {
 		t.Errorf("the active agent was fenced %v times", n)
@@ -302,13 +303,13 @@ func TestConsecutiveTransactionsKeepTheirSession(t *testing.T) {
 	if *overflow {
 		f.open().close() // waits until the broker is ready for transactions
 		client, err := f.kafka.Client()
-		f.must(err)
+		testkit.NoError(f, err)
 		defer client.Close()
 		req := kmsg.NewPtrInitProducerIDRequest()
 		req.TransactionalID, req.TransactionTimeoutMillis = new(f.markerTopic()+"-0"), 1000
 		for epoch := int16(0); epoch < math.MaxInt16-10; {
 			resp, err := req.RequestWith(f.Context(), client)
-			f.must(err)
+			testkit.NoError(f, err)
 			epoch = resp.ProducerEpoch
 		}
 	}
@@ -346,7 +347,7 @@ func TestBrokerCrashLosesAndRepeatsNoMessage(t *testing.T) {
 	})
 	progress := func() {
 		goal := delivered.Load() + 50
-		f.await("progress", func() bool { return delivered.Load() >= goal || f.Failed() })
+		poller.Await(f, "progress", func() bool { return delivered.Load() >= goal || f.Failed() })
 	}
 	for round := range *rounds {
 		progress()
@@ -371,7 +372,7 @@ func TestBrokerCrashLosesAndRepeatsNoMessage(t *testing.T) {
 			t.Errorf("during an outage, validation returned %v", err)
 		}
 		cancel()
-		f.must(f.kafka.Restart())
+		testkit.NoError(f, f.kafka.Restart())
 	}
 	progress()
 }

@@ -3,7 +3,6 @@
 package kafka
 
 import (
-	"bytes"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -24,6 +23,7 @@ import (
 	"github.com/assent-tx/assent/internal/agent/publish"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/test/support/kafkatest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -58,24 +58,7 @@ type fixture struct {
 	admin   *kadm.Client
 	service string
 	topic   string
-	logs    lockedBuffer
-}
-
-type lockedBuffer struct {
-	mu   sync.Mutex
-	text bytes.Buffer
-}
-
-func (b *lockedBuffer) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.text.Write(p)
-}
-
-func (b *lockedBuffer) String() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.text.String()
+	logs    testkit.LogBuffer
 }
 
 func newFixture(t *testing.T) *fixture {
@@ -83,9 +66,9 @@ func newFixture(t *testing.T) *fixture {
 	f := &fixture{T: t, service: strings.ToLower(rand.Text()[:10])}
 	var err error
 	f.kafka, err = sharedBroker()
-	f.must(err)
+	testkit.NoError(f, err)
 	client, err := f.kafka.Client()
-	f.must(err)
+	testkit.NoError(f, err)
 	f.admin = kadm.NewClient(client)
 	t.Cleanup(func() {
 		client.Close()
@@ -95,13 +78,6 @@ func newFixture(t *testing.T) *fixture {
 	})
 	f.topic = f.createTopic("orders", 2, nil)
 	return f
-}
-
-func (f *fixture) must(err error) {
-	f.Helper()
-	if err != nil {
-		f.Fatal(err)
-	}
 }
 
 func (f *fixture) ctx() context.Context {
@@ -115,28 +91,21 @@ func (f *fixture) markerTopic() string { return "assent-" + f.service }
 func (f *fixture) createTopic(suffix string, partitions int32, settings map[string]string) string {
 	f.Helper()
 	name := f.service + "." + suffix
-	f.must(f.kafka.CreateTopic(f.ctx(), name, partitions, settings))
+	testkit.NoError(f, f.kafka.CreateTopic(f.ctx(), name, partitions, settings))
 	return name
 }
 
 func (f *fixture) deleteTopic(name string) {
 	f.Helper()
 	_, err := f.admin.DeleteTopic(f.ctx(), name)
-	f.must(err)
-	f.await("the deletion of "+name, func() bool {
+	testkit.NoError(f, err)
+	poller.Await(f, "the deletion of "+name, func() bool {
 		topics, err := f.admin.ListTopics(kadm.WithAuthorizedOps(f.Context())) // bypasses the client's cache
 		return err == nil && !topics.Has(name)
 	})
 }
 
-func (f *fixture) await(what string, done func() bool) {
-	f.Helper()
-	for ctx := f.ctx(); !done(); {
-		if !sleep(ctx, 100*time.Millisecond) {
-			f.Fatalf("timed out waiting for %s", what)
-		}
-	}
-}
+var poller = testkit.Poller{Timeout: testTimeout, Interval: 100 * time.Millisecond}
 
 // testAgent is an agent without its HTTP server and its coordinator.
 type testAgent struct {
@@ -172,7 +141,7 @@ func (f *fixture) tryOpen(s *Settings) (*testAgent, error) {
 func (f *fixture) open(options ...kgo.Opt) *testAgent {
 	f.Helper()
 	a, err := f.tryOpen(&Settings{clientOptions: options, forgetInterval: 50 * time.Millisecond})
-	f.must(err)
+	testkit.NoError(f, err)
 	return a
 }
 
@@ -240,7 +209,7 @@ func (f *fixture) deliverAll(a *testAgent, calls ...*participant.Call) {
 func (f *fixture) read(topic string) []*kgo.Record {
 	f.Helper()
 	records, err := f.kafka.Read(f.ctx(), topic)
-	f.must(err)
+	testkit.NoError(f, err)
 	return records
 }
 
@@ -251,7 +220,7 @@ func (f *fixture) audit(topic string, calls ...*participant.Call) {
 	var got, want []string
 	for _, c := range calls {
 		op, err := publish.Decode[destination](c)
-		f.must(err)
+		testkit.NoError(f, err)
 		for _, m := range op.Messages {
 			if m.To.Topic == topic {
 				want = append(want, m.ID)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/test/support/kafkatest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // The broker is configured as the first of three.
@@ -23,10 +24,10 @@ func TestMarkerTopicIsNotCreatedWhileTheClusterStarts(t *testing.T) {
 		t.Fatalf("the agent does not wait: %v", err)
 	}
 	client, err := f.kafka.Client()
-	f.must(err)
+	testkit.NoError(f, err)
 	defer client.Close()
 	topics, err := kadm.NewClient(client).ListTopics(f.ctx())
-	f.must(err)
+	testkit.NoError(f, err)
 	if topics.Has(f.markerTopic()) {
 		t.Error("the marker topic was created on a single broker")
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/assent-tx/assent/internal/test/support/kafkatest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -26,7 +27,7 @@ func TestAgentWithoutARouteToKafkaIsUnavailable(t *testing.T) {
 		}
 		return proxy.Dial(ctx, network, address)
 	}))
-	f.must(a.Publisher.Ping(f.ctx()))
+	testkit.NoError(f, a.Publisher.Ping(f.ctx()))
 	cut.Store(true)
 	proxy.Intercept((*kafkatest.Request).Cut)
 	c := f.pair(0)

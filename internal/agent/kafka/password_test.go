@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/assent-tx/assent/internal/test/support/dsntest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestNewConnectionsUseARotatedPassword(t *testing.T) {
@@ -21,15 +22,15 @@ func TestNewConnectionsUseARotatedPassword(t *testing.T) {
 	file, replace := dsntest.File(t, strings.Replace(dsn, "word", "old", 1))
 	s.DSN, s.DSNFile = "", file
 	target, err := s.parse(nil)
-	f.must(err)
+	testkit.NoError(f, err)
 	options, err := s.options(target, slog.New(slog.DiscardHandler))
-	f.must(err)
+	testkit.NoError(f, err)
 	client, err := kgo.NewClient(options...)
-	f.must(err)
+	testkit.NoError(f, err)
 	defer client.Close()
 	if err := client.Ping(f.ctx()); err == nil {
 		t.Fatal("the broker accepts the old password")
 	}
 	replace(dsn)
-	f.must(client.Ping(f.ctx()))
+	testkit.NoError(f, client.Ping(f.ctx()))
 }

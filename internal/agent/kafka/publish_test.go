@@ -23,6 +23,7 @@ import (
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/publish"
 	"github.com/assent-tx/assent/internal/test/support/kafkatest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 	"github.com/assent-tx/assent/rm/rmtest"
 )
@@ -55,7 +56,7 @@ func TestConformance(t *testing.T) {
 		return server.URL, nil
 	}
 	url, err := start(f.ctx())
-	f.must(err)
+	testkit.NoError(f, err)
 	payload := func(topic string) func(string) json.RawMessage {
 		return func(marker string) json.RawMessage {
 			return json.RawMessage(`{"messages":[` + message(f.topic, marker) + `,` + message(topic, "other") + `]}`)
@@ -115,7 +116,7 @@ func TestExplicitPartitionAndTimestampAreUsed(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
 	topic := f.createTopic("kept", 2, map[string]string{"retention.ms": "-1"})
-	f.must(f.open().do(f.ctx(), newCall(newID(time.Now(), 0),
+	testkit.NoError(f, f.open().do(f.ctx(), newCall(newID(time.Now(), 0),
 		`{"topic":"`+topic+`","key":"17","partition":0,"timestamp":"2020-01-01T01:00:00.25+01:00","value":null}`,
 		`{"topic":"`+topic+`","key":"17","partition":1,"timestamp":1577836800002,"value":2}`,
 		`{"topic":"`+topic+`","partition":1,"timestamp":"1577836800001","value":3}`,
@@ -158,8 +159,8 @@ func TestJSONNullCanBeAllowedInCompactedTopic(t *testing.T) {
 	f := newFixture(t)
 	topic := f.createTopic("compacted", 1, map[string]string{"cleanup.policy": "compact"})
 	a, err := f.tryOpen(&Settings{AllowJSONNull: true})
-	f.must(err)
-	f.must(a.deliver(f.ctx(), newCall(newID(time.Now(), 0), `{"topic":"`+topic+`","key":"17","value":null}`)))
+	testkit.NoError(f, err)
+	testkit.NoError(f, a.deliver(f.ctx(), newCall(newID(time.Now(), 0), `{"topic":"`+topic+`","key":"17","value":null}`)))
 	if got := f.read(topic); len(got) != 1 || string(got[0].Value) != "null" {
 		t.Errorf("records = %v, want one with the text null", got)
 	}
@@ -210,9 +211,9 @@ func TestValidationRefusesUnpublishableMessages(t *testing.T) {
 		}
 	}
 	// After the commit, a timestamp that Kafka replaces must not block its message.
-	f.must(a.do(f.ctx(), newCall(newID(time.Now(), 0), `{"topic":"`+stamped+`","timestamp":"2020-01-01T00:00:00Z","value":1}`)))
+	testkit.NoError(f, a.do(f.ctx(), newCall(newID(time.Now(), 0), `{"topic":"`+stamped+`","timestamp":"2020-01-01T00:00:00Z","value":1}`)))
 	// A refusal is not cached.
-	f.must(validate(message(f.createTopic("later", 1, nil), "k")))
+	testkit.NoError(f, validate(message(f.createTopic("later", 1, nil), "k")))
 
 	// Kafka stores the largest message that validation accepts, also several of them in one operation.
 	n := 2000
@@ -224,7 +225,7 @@ func TestValidationRefusesUnpublishableMessages(t *testing.T) {
 		t.Errorf("validation accepts only %d of 2000 bytes", n)
 	}
 	c := newCall(newID(time.Now(), 0), sized(n), sized(n), sized(n/2), sized(n/2))
-	f.must(a.do(f.ctx(), c))
+	testkit.NoError(f, a.do(f.ctx(), c))
 	f.audit(small, c)
 	f.audit(f.topic)
 }
@@ -254,7 +255,7 @@ func TestDeletedTopicDelaysOnlyItsOwnCalls(t *testing.T) {
 	}
 	before, waiting, neighbor := both(), both(), f.pair(1)
 	f.deliverAll(a, before)
-	f.must(a.Validate(f.ctx(), waiting))
+	testkit.NoError(f, a.Validate(f.ctx(), waiting))
 	f.deleteTopic(doomed)
 
 	failed := make(chan error)
@@ -262,10 +263,10 @@ func TestDeletedTopicDelaysOnlyItsOwnCalls(t *testing.T) {
 	f.deliverAll(a, neighbor)
 	wantError(t, <-failed, "no_destination")
 	// This operation was published, so a repeated call must not get stuck, even after a restart.
-	f.must(a.do(f.ctx(), before))
+	testkit.NoError(f, a.do(f.ctx(), before))
 	a.close()
 	a = f.open()
-	f.must(a.do(f.ctx(), before))
+	testkit.NoError(f, a.do(f.ctx(), before))
 	f.audit(f.topic, before, neighbor)
 
 	f.createTopic("doomed", 1, nil)
@@ -280,8 +281,8 @@ func TestAddedPartitionsAreUsed(t *testing.T) {
 	a := f.open()
 	f.deliverAll(a, f.pair(0))
 	grown, err := f.admin.UpdatePartitions(f.ctx(), 7, f.topic)
-	f.must(errors.Join(err, grown.Error()))
-	f.await("the agent to see the new partitions", func() bool {
+	testkit.NoError(f, errors.Join(err, grown.Error()))
+	poller.Await(f, "the agent to see the new partitions", func() bool {
 		seen, err := a.broker.topics.lookup(f.Context(), f.topic)
 		return err == nil && len(seen.partitions) == 7
 	})
@@ -296,7 +297,7 @@ func TestMarkersAreDeletedBelowTheWatermark(t *testing.T) {
 	f := newFixture(t)
 	standby := f.open()
 	for _, l := range standby.broker.lanes {
-		f.must(retry(func() error { return l.load(f.ctx()) })) // its markers are out of date from here on
+		testkit.NoError(f, retry(func() error { return l.load(f.ctx()) })) // its markers are out of date from here on
 	}
 	a := f.open()
 	now := time.Now()
@@ -313,14 +314,14 @@ func TestMarkersAreDeletedBelowTheWatermark(t *testing.T) {
 	recent.ForgottenBelow = newID(now.Add(-time.Minute), 0).String()
 	f.deliverAll(a, append(old, otherShard)...)
 	f.deliverAll(a, recent)
-	f.await("the deletion of markers", func() bool { return a.broker.markerCount() == 2 })
+	poller.Await(f, "the deletion of markers", func() bool { return a.broker.markerCount() == 2 })
 
 	// Once Kafka has compacted the topic, only the watermark prevents a second publication.
 	altered, err := f.admin.AlterTopicConfigs(f.ctx(), []kadm.AlterConfig{
 		{Name: "segment.ms", Value: new("100")}, {Name: "delete.retention.ms", Value: new("0")}, {Name: "min.cleanable.dirty.ratio", Value: new("0")},
 	}, f.markerTopic())
-	f.must(errors.Join(err, altered[0].Err))
-	f.await("compaction", func() bool {
+	testkit.NoError(f, errors.Join(err, altered[0].Err))
+	poller.Await(f, "compaction", func() bool {
 		a.close()
 		a = f.open()
 		for _, l := range a.broker.lanes {
@@ -359,12 +360,12 @@ func TestWatermarkAppliesOnlyToItsCoordinator(t *testing.T) {
 	published.Cluster, waiting.Cluster = strings.Repeat("b", 32), strings.Repeat("b", 32)
 	f.deliverAll(a, own, published)
 	f.deliverAll(a, recent)
-	f.await("the deletion of a marker", func() bool { return a.broker.markerCount() < 3 })
+	poller.Await(f, "the deletion of a marker", func() bool { return a.broker.markerCount() < 3 })
 	a.close()
 
 	a = f.open()
-	f.must(a.do(f.ctx(), published))
-	f.must(a.do(f.ctx(), waiting))
+	testkit.NoError(f, a.do(f.ctx(), published))
+	testkit.NoError(f, a.do(f.ctx(), waiting))
 	f.audit(f.topic, own, recent, published, waiting)
 }
 
@@ -375,13 +376,13 @@ func TestRestoredCallWithExpiredMarkerNeedsRepublish(t *testing.T) {
 	published, recent, unproven := f.oldCall(), f.recentCall(), f.oldCall()
 	f.deliverAll(a, published)
 	f.deliverAll(a, recent)
-	f.await("the deletion of a marker", func() bool { return a.broker.markerCount() == 1 })
+	poller.Await(f, "the deletion of a marker", func() bool { return a.broker.markerCount() == 1 })
 	a.close()
 
 	a = f.open()
 	published.Token, unproven.Token = "00000003"+testToken[8:], "00000003"+testToken[8:]
 	published.CommittedIn = testToken[:8]
-	f.must(a.do(f.ctx(), published))
+	testkit.NoError(f, a.do(f.ctx(), published))
 	for _, unproven.CommittedIn = range []string{"", "00000002"} {
 		if err := a.do(f.ctx(), unproven); !errors.Is(err, participant.ErrForgotten) {
 			t.Errorf("committed in %q: error = %v, want ErrForgotten", unproven.CommittedIn, err)
@@ -410,7 +411,7 @@ func TestCallsForOtherDataAreRejected(t *testing.T) {
 	if do, validate := a.do(f.ctx(), misdirected), a.Validate(f.ctx(), misdirected); !errors.Is(do, participant.ErrIdentity) || !errors.Is(validate, participant.ErrIdentity) {
 		t.Errorf("calls for another identity returned %v and %v", do, validate)
 	}
-	f.must(a.do(f.ctx(), restored))
+	testkit.NoError(f, a.do(f.ctx(), restored))
 	f.audit(f.topic, restored)
 }
 

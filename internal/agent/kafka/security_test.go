@@ -16,6 +16,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/test/support/kafkatest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/freeport"
 	"github.com/assent-tx/assent/participant"
 )
@@ -26,7 +27,7 @@ const scramPassword = "p@ss/word,for=tests"
 func (f *fixture) createUser(mechanism kadm.ScramMechanism) *Settings {
 	f.Helper()
 	created, err := f.admin.AlterUserSCRAMs(f.ctx(), nil, []kadm.UpsertSCRAM{{User: f.service, Mechanism: mechanism, Iterations: 4096, Password: scramPassword}})
-	f.must(errors.Join(err, created.Error()))
+	testkit.NoError(f, errors.Join(err, created.Error()))
 	f.barrier()
 	dsn := fmt.Sprintf("kafka://%s@%s?sasl=%s", url.UserPassword(f.service, scramPassword), f.kafka.SASLAddr, mechanism)
 	return &Settings{Connection: agent.Connection{DSN: dsn, DSNCA: f.kafka.CAFile}}
@@ -44,9 +45,9 @@ func (f *fixture) barrier() {
 func (f *fixture) allow(resource *kadm.ACLBuilder, operations ...kadm.ACLOperation) {
 	f.Helper()
 	created, err := f.admin.CreateACLs(f.ctx(), resource.Allow("User:"+f.service).Operations(operations...))
-	f.must(err)
+	testkit.NoError(f, err)
 	for _, acl := range created {
-		f.must(acl.Err)
+		testkit.NoError(f, acl.Err)
 	}
 	f.barrier()
 }
@@ -119,7 +120,7 @@ func TestDocumentedPermissionsSuffice(t *testing.T) {
 		f.allow(topicACL(f.markerTopic()), permission)
 	}
 	a, err := f.tryOpen(s)
-	f.must(err)
+	testkit.NoError(f, err)
 
 	c := f.pair(0)
 	for _, insufficient := range []kadm.ACLOperation{kadm.OpCreate, kadm.OpRead} { // the first hides the topic
@@ -128,7 +129,7 @@ func TestDocumentedPermissionsSuffice(t *testing.T) {
 		wantError(t, a.do(f.ctx(), c), "not_authorized")
 	}
 	f.allow(topicACL(f.topic), kadm.OpWrite)
-	f.must(a.Validate(f.ctx(), c))
+	testkit.NoError(f, a.Validate(f.ctx(), c))
 	f.deliverAll(a, c)
 	f.audit(f.topic, c)
 }
@@ -140,9 +141,9 @@ func TestRejectedMessageDoesNotBlockItsNeighbors(t *testing.T) {
 	small := f.createTopic("small", 1, map[string]string{"max.message.bytes": "20000"})
 	f.allow(topicACL(small), kadm.OpWrite)
 	a, err := f.tryOpen(f.createUser(kadm.ScramSha256))
-	f.must(err)
+	testkit.NoError(f, err)
 	bad := newCall(newID(time.Now(), 0), message(f.topic, "k"), fmt.Sprintf(`{"topic":%q,"value":"%s"}`, small, strings.Repeat("x", 30000)))
-	f.must(a.Validate(f.ctx(), bad))
+	testkit.NoError(f, a.Validate(f.ctx(), bad))
 
 	var good []*participant.Call
 	for range 20 {
@@ -164,7 +165,7 @@ func TestRejectedMessageDoesNotBlockItsNeighbors(t *testing.T) {
 	}
 
 	altered, err := f.admin.AlterTopicConfigs(f.ctx(), []kadm.AlterConfig{{Name: "max.message.bytes", Value: new("100000")}}, small)
-	f.must(errors.Join(err, altered[0].Err))
+	testkit.NoError(f, errors.Join(err, altered[0].Err))
 	f.deliverAll(a, bad)
 	f.audit(small, append(good, bad)...)
 	f.audit(f.topic, append(good, bad)...)

@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/test/support/metrictest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 	"github.com/assent-tx/assent/rm/rmtest"
 )
@@ -92,7 +94,7 @@ func TestFailedStatementsVoteNoWithAReason(t *testing.T) {
 	f.expect("SELECT sum(balance) FROM account", "400")
 	a.expectInDoubt(0)
 	for class, want := range map[string]float64{"no_payload": 4, "no_expectation": 2, "no_result": 3, "no_statement": 7, "yes": 0} {
-		if got := a.metric("votes_total", class); got != want {
+		if got := metrictest.Value(t, a.registry, "assent_agent_votes_total", `vote="`+class+`"`); got != want {
 			t.Errorf("%v votes of class %s, want %v", got, class, want)
 		}
 	}
@@ -170,7 +172,7 @@ func TestExecuteSeesOwnWritesAndRollsBackOnFailure(t *testing.T) {
 	}
 	a.vote(prepareRest(id, 1, first), "no", "")
 	f.expect("SELECT balance FROM account WHERE id = 1 FOR UPDATE", "90")
-	if got := a.metric("executes_total", "executed"); got != 5 {
+	if got := metrictest.Value(t, a.registry, "assent_agent_executes_total", `answer="executed"`); got != 5 {
 		t.Errorf("counted %v executions, want 5", got)
 	}
 }
@@ -183,12 +185,12 @@ func TestLockTimeoutIsARetryableNoVote(t *testing.T) {
 	row := a.refuses("Error 1205", withdraw(2, 5), withdraw(1, 5))
 	a.rollback(holder)
 
-	conn := must(f.root.Conn(t.Context()))
+	conn := testkit.Must(f.root.Conn(t.Context()))
 	defer conn.Close()
-	must(conn.ExecContext(t.Context(), "LOCK TABLES effect WRITE")) // a metadata lock, as ALTER TABLE takes
+	testkit.Must(conn.ExecContext(t.Context(), "LOCK TABLES effect WRITE")) // a metadata lock, as ALTER TABLE takes
 	table := a.refuses("Error 1205", insertEffect("a"))
-	must(conn.ExecContext(t.Context(), "UNLOCK TABLES"))
-	if !row.Retryable || !table.Retryable || a.metric("votes_total", "no_lock_timeout") != 2 {
+	testkit.Must(conn.ExecContext(t.Context(), "UNLOCK TABLES"))
+	if !row.Retryable || !table.Retryable || metrictest.Value(t, a.registry, "assent_agent_votes_total", `vote="no_lock_timeout"`) != 2 {
 		t.Errorf("the votes are not retryable lock timeouts: %+v, %+v", row, table)
 	}
 	f.expect("SELECT sum(balance) FROM account FOR UPDATE", "400")
@@ -259,8 +261,8 @@ func TestRollbackStopsRunningStatement(t *testing.T) {
 // deadlock runs two one-phase branches that lock accounts 1 and 2 in opposite order, after their first statements.
 func (a *testAgent) deadlock(first ...string) (votes [2]participant.Vote) {
 	f := a.f
-	gate := must(f.root.BeginTx(f.Context(), nil))
-	must(gate.ExecContext(f.Context(), "UPDATE account SET balance = balance + 1 WHERE id IN (3, 4)"))
+	gate := testkit.Must(f.root.BeginTx(f.Context(), nil))
+	testkit.Must(gate.ExecContext(f.Context(), "UPDATE account SET balance = balance + 1 WHERE id IN (3, 4)"))
 	var running sync.WaitGroup
 	for i := range votes {
 		c := prepareCall(newID(), op(append(first, withdraw(1+i, 1), stmt("UPDATE account SET balance = 0 WHERE id = ? /* gate */", fmt.Sprint(3+i)), withdraw(2-i, 1))...))
@@ -285,8 +287,8 @@ func longLockTimeout(_ *agent.Settings, s *Settings) { s.LockTimeout = patience 
 func TestDeadlockIsRetried(t *testing.T) {
 	f := newFixture(t)
 	a := f.open(longLockTimeout)
-	if votes := a.deadlock(); votes[0].Vote != "yes" || votes[1].Vote != "yes" || a.metric("votes_total", "retried") == 0 {
-		t.Errorf("voted %+v after %v retries", votes, a.metric("votes_total", "retried"))
+	if votes := a.deadlock(); votes[0].Vote != "yes" || votes[1].Vote != "yes" || metrictest.Value(t, a.registry, "assent_agent_votes_total", `vote="retried"`) == 0 {
+		t.Errorf("voted %+v after %v retries", votes, metrictest.Value(t, a.registry, "assent_agent_votes_total", `vote="retried"`))
 	}
 	f.expect("SELECT balance FROM account WHERE id < 3", "98\n98")
 }
@@ -307,8 +309,8 @@ func TestSweepTouchesOnlyItsOwnXATransactions(t *testing.T) {
 	id := newID()
 	a.vote(prepareCall(id, op(withdraw(1, 5))), "yes", "")
 	neighbor.vote(prepareCall(id, op(withdraw(1, 5))), "yes", "")
-	f.eventually(func() error {
-		if err := a.agent.Sweep(t.Context()); err != nil || a.metric("orphans_total", "") == 1 {
+	testkit.Eventually(f, func() error {
+		if err := a.agent.Sweep(t.Context()); err != nil || metrictest.Value(t, a.registry, "assent_agent_orphans_total") == 1 {
 			return err
 		}
 		return errors.New("the orphan was not rolled back")

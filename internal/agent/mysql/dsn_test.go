@@ -10,6 +10,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestCommonDSNFormsAreParsed(t *testing.T) {
@@ -102,12 +103,12 @@ func TestTLSModeFollowsDSNAndFlags(t *testing.T) {
 		{"useSSL=true&verifyServerCertificate=false", "", tlsRequired},
 		{"requireSSL=true", "", tlsVerifyIdentity},
 	} {
-		d := must(parseDSN("mysql://app@db/bank?" + c.query))
+		d := testkit.Must(parseDSN("mysql://app@db/bank?" + c.query))
 		if got, err := d.effectiveTLS(&agent.Connection{DSNCA: c.ca}); err != nil || got != c.want {
 			t.Errorf("%+v: got %d, %v", c, got, err)
 		}
 	}
-	if _, err := must(parseDSN("app@/bank?tls=false")).effectiveTLS(&agent.Connection{DSNCA: "ca.pem"}); err == nil {
+	if _, err := testkit.Must(parseDSN("app@/bank?tls=false")).effectiveTLS(&agent.Connection{DSNCA: "ca.pem"}); err == nil {
 		t.Error("--dsn-ca was ignored")
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/test/support/metrictest"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -42,7 +43,7 @@ func TestNontransactionalWriteIsRejectedInAdvance(t *testing.T) {
 		}
 	}
 	f.expect("SELECT (SELECT count(*) FROM audit), (SELECT count(*) FROM scratch), (SELECT count(*) FROM seat), balance FROM account WHERE id = 1", "0|0|1|100")
-	if n := a.metric("irreversible_writes_total", ""); n != 0 {
+	if n := metrictest.Value(t, a.registry, "assent_agent_irreversible_writes_total"); n != 0 {
 		t.Errorf("counted %v irreversible writes, want 0", n)
 	}
 	f.exec("ALTER TABLE audit ENGINE=InnoDB")
@@ -67,7 +68,7 @@ func TestNontransactionalWriteIsReported(t *testing.T) {
 		t.Errorf("got %+v", x)
 	}
 	f.expect("SELECT count(*) FROM audit", "7")
-	if n := a.metric("irreversible_writes_total", ""); n != 7 || !strings.Contains(a.logs.String(), "that write remains") {
+	if n := metrictest.Value(t, a.registry, "assent_agent_irreversible_writes_total"); n != 7 || !strings.Contains(a.logs.String(), "that write remains") {
 		t.Errorf("counted %v irreversible writes, want 7; log:\n%s", n, a.logs.String())
 	}
 	// The warnings of ordinary statements are not mistaken for such a write.

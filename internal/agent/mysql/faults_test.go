@@ -16,6 +16,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/test/support/mysqltest"
 	"github.com/assent-tx/assent/internal/test/support/proxytest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -84,7 +85,7 @@ type scenario func(a func() *testAgent, id string) int
 // retry makes a call until it succeeds, each time on the current agent.
 func retry[T any](a func() *testAgent, call func(*testAgent) (T, error)) (result T) {
 	a().f.Helper()
-	a().f.eventually(func() (err error) {
+	testkit.Eventually(a().f, func() (err error) {
 		result, err = call(a())
 		return err
 	})

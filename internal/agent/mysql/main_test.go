@@ -3,7 +3,6 @@
 package mysql
 
 import (
-	"bytes"
 	"database/sql"
 	"encoding/json"
 	"fmt"
@@ -19,6 +18,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/test/support/mysqltest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -99,7 +99,7 @@ func (f *fixture) expect(query, want string) {
 // await waits until a query returns the given rows.
 func (f *fixture) await(query, want string) {
 	f.Helper()
-	f.eventually(func() error {
+	testkit.Eventually(f, func() error {
 		got, err := f.server.Query(f.Context(), f.name, query)
 		if err == nil && got != want {
 			err = fmt.Errorf("%s: got %q, want %q", query, got, want)
@@ -108,43 +108,13 @@ func (f *fixture) await(query, want string) {
 	})
 }
 
-func (f *fixture) eventually(check func() error) {
-	f.Helper()
-	for end := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
-		err := check()
-		if err == nil {
-			return
-		}
-		if time.Now().After(end) {
-			f.Fatal(err)
-		}
-	}
-}
-
 // testAgent is an agent without a listener; tests call its methods directly.
 type testAgent struct {
 	*database
 	f        *fixture
 	agent    *agent.Agent
 	registry *prometheus.Registry
-	logs     logBuffer
-}
-
-type logBuffer struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (l *logBuffer) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.Write(p)
-}
-
-func (l *logBuffer) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.String()
+	logs     testkit.LogBuffer
 }
 
 type option func(*agent.Settings, *Settings)
@@ -192,31 +162,13 @@ func (f *fixture) rejects(want string, options ...option) {
 	}
 }
 
-// metric returns the value of the series that has the given label value, if any.
-func (a *testAgent) metric(name, label string) float64 {
-	a.f.Helper()
-	for _, family := range must(a.registry.Gather()) {
-		for _, m := range family.GetMetric() {
-			matches := label == ""
-			for _, l := range m.GetLabel() {
-				matches = matches || l.GetValue() == label
-			}
-			if family.GetName() == "assent_agent_"+name && matches {
-				return m.GetCounter().GetValue() + m.GetGauge().GetValue()
-			}
-		}
-	}
-	a.f.Fatalf("there is no metric %s{%s}", name, label)
-	return 0
-}
-
 var lastID atomic.Uint32
 
 func newID() string { return fmt.Sprintf("01a20000-0000-7000-8000-%012x", lastID.Add(1)) }
 
 // stmt encodes a statement. Each argument is JSON text.
 func stmt(sql string, args ...string) string {
-	return fmt.Sprintf(`{"sql":%s,"args":[%s]}`, must(json.Marshal(sql)), strings.Join(args, ","))
+	return fmt.Sprintf(`{"sql":%s,"args":[%s]}`, testkit.Must(json.Marshal(sql)), strings.Join(args, ","))
 }
 
 func op(statements ...string) string { return `{"statements":[` + strings.Join(statements, ",") + `]}` }
@@ -261,7 +213,7 @@ func prepareRest(id string, executed int, payloads ...string) *participant.Call 
 // vote repeats a prepare until there is a vote, as the coordinator does, and checks it.
 func (a *testAgent) vote(c *participant.Call, want, reason string) (v participant.Vote) {
 	a.f.Helper()
-	a.f.eventually(func() (err error) {
+	testkit.Eventually(a.f, func() (err error) {
 		v, err = a.Prepare(a.f.Context(), c)
 		return err
 	})
@@ -281,7 +233,7 @@ func (a *testAgent) refuses(reason string, statements ...string) participant.Vot
 func (a *testAgent) finish(id string, phase participant.Phase, want participant.Outcome) {
 	a.f.Helper()
 	var got participant.Outcome
-	a.f.eventually(func() (err error) {
+	testkit.Eventually(a.f, func() (err error) {
 		got, err = a.Finish(a.f.Context(), call(id, phase))
 		return err
 	})
@@ -337,11 +289,4 @@ func (a *testAgent) expectInDoubt(want int) {
 	if list, err := a.InDoubt(a.f.Context(), "", 0, 100); err != nil || len(list) != want {
 		a.f.Errorf("in doubt: %+v, %v; want %d branches", list, err, want)
 	}
-}
-
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
 }

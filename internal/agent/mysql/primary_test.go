@@ -11,6 +11,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/test/support/mysqltest"
 	"github.com/assent-tx/assent/internal/test/support/proxytest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -34,7 +35,7 @@ func TestAgentLeavesASilentServerOnceItsAddressLeadsToAnother(t *testing.T) {
 	// All attempts share one long timeout, so that no connection is discarded merely because an attempt timed out.
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	f.eventually(func() error {
+	testkit.Eventually(f, func() error {
 		_, err := a.Status(ctx, call(newID(), participant.PhaseStatus))
 		return err
 	})

@@ -23,15 +23,14 @@ import (
 	"github.com/assent-tx/assent/internal/agent/publish"
 	"github.com/assent-tx/assent/internal/test/support/natstest"
 	"github.com/assent-tx/assent/internal/test/support/publishtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 var (
 	shared *natstest.Server
 
-	must        = publishtest.Must
 	refused     = publishtest.Refused
 	unavailable = publishtest.Unavailable
-	eventually  = publishtest.Eventually
 )
 
 const maxPayload = 100_000
@@ -85,7 +84,7 @@ func newStream(t *testing.T, server *natstest.Server, config jetstream.StreamCon
 // apply creates or updates the stream. A new cluster may need several attempts.
 func (s *stream) apply(t *testing.T) {
 	t.Helper()
-	eventually(t, func() error {
+	publishtest.Poller.Eventually(t, func() error {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		_, err := s.js.CreateOrUpdateStream(ctx, s.config)
@@ -98,7 +97,7 @@ func (s *stream) apply(t *testing.T) {
 
 func (s *stream) messages(t testing.TB) (messages []jetstream.Msg) {
 	t.Helper()
-	eventually(t, func() (err error) {
+	publishtest.Poller.Eventually(t, func() (err error) {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		messages, err = natstest.Messages(ctx, s.js, s.config.Name)
@@ -153,7 +152,7 @@ func TestPublishesToAReplicatedStream(t *testing.T) {
 func testReadsAreComplete(t *testing.T, server *natstest.Server) {
 	s := newStream(t, server, jetstream.StreamConfig{Replicas: 3})
 	for want := 1; want <= 100; want++ {
-		eventually(t, func() error {
+		publishtest.Poller.Eventually(t, func() error {
 			_, err := s.js.Publish(t.Context(), s.config.Name+".paid", nil, jetstream.WithMsgID(fmt.Sprint(want)))
 			return err
 		})
@@ -166,7 +165,7 @@ func testReadsAreComplete(t *testing.T, server *natstest.Server) {
 func testLeaderKilled(t *testing.T, servers []*natstest.Server) {
 	s := newStream(t, servers[0], jetstream.StreamConfig{Replicas: 3})
 	var leader int
-	eventually(t, func() error {
+	publishtest.Poller.Eventually(t, func() error {
 		info, err := s.js.Stream(t.Context(), s.config.Name)
 		if err == nil {
 			_, err = fmt.Sscanf(info.CachedInfo().Cluster.Leader, "n%d", &leader)
@@ -203,7 +202,7 @@ func TestConsumersReceiveValuesAndHeadersUnchanged(t *testing.T) {
 	s := newStream(t, shared, jetstream.StreamConfig{})
 	op := s.message(`"value":{"n": 1.10},"headers":{"type":"Zahlung ✓","Type":"a: b","empty":"","Status":"paid"}`)
 	op.Messages = append(op.Messages, `{"subject":"`+s.config.Name+`.größe","value_base64":"AP8="}`, `{`+s.To+`,"value_base64":""}`)
-	must(t, s.agent(t).Attempt(t.Context(), op))
+	testkit.NoError(t, s.agent(t).Attempt(t.Context(), op))
 	got := s.messages(t)
 	header := nats.Header{
 		"type": {"Zahlung ✓"}, "Type": {"a: b"}, "empty": {""}, "Status": {"paid"},
@@ -230,7 +229,7 @@ func TestUnpublishableMessagesAreRefused(t *testing.T) {
 	sealed.config.Sealed = true
 	sealed.apply(t)
 	plain, err := s.js.Conn().SubscribeSync("plain")
-	must(t, errors.Join(err, s.js.Conn().Flush()))
+	testkit.NoError(t, errors.Join(err, s.js.Conn().Flush()))
 	a := s.agent(t)
 	to := func(subject string) *publishtest.Operation {
 		return publishtest.NewOperation(`{"subject":"` + subject + `","value":0}`)
@@ -280,7 +279,7 @@ func TestSizeLimitIsExact(t *testing.T) {
 	for a.Check(t.Context(), sized(n+1)) == nil {
 		n++
 	}
-	must(t, a.Attempt(t.Context(), sized(n)))
+	testkit.NoError(t, a.Attempt(t.Context(), sized(n)))
 	m := s.messages(t)[0]
 	m.Headers().Set(jetstream.MsgIDHeader, strings.Repeat("x", len(m.Headers().Get(jetstream.MsgIDHeader)))) // not a duplicate
 	_, err := s.js.PublishMsg(t.Context(), &nats.Msg{Subject: m.Subject(), Header: m.Headers(), Data: append(m.Data(), 'x')})
@@ -293,24 +292,24 @@ func TestStreamChangesAfterValidationCauseRefusals(t *testing.T) {
 	t.Parallel()
 	s := newStream(t, shared, jetstream.StreamConfig{})
 	a, op := s.agent(t), s.Operation(2)
-	must(t, a.Check(t.Context(), op))
+	testkit.NoError(t, a.Check(t.Context(), op))
 
-	must(t, s.js.DeleteStream(t.Context(), s.config.Name))
-	must(t, refused(a.Attempt(t.Context(), op), "no stream covers"))
-	must(t, refused(a.Check(t.Context(), op), "no stream covers"))
+	testkit.NoError(t, s.js.DeleteStream(t.Context(), s.config.Name))
+	testkit.NoError(t, refused(a.Attempt(t.Context(), op), "no stream covers"))
+	testkit.NoError(t, refused(a.Check(t.Context(), op), "no stream covers"))
 	s.apply(t)
-	must(t, a.Check(t.Context(), op)) // a refusal is not cached
+	testkit.NoError(t, a.Check(t.Context(), op)) // a refusal is not cached
 
 	s.config.MaxMsgSize = 10
 	s.apply(t)
-	must(t, refused(a.Attempt(t.Context(), op), "too_large"))
+	testkit.NoError(t, refused(a.Attempt(t.Context(), op), "too_large"))
 	s.config.MaxMsgSize = 1000
 	s.apply(t)
-	must(t, a.Attempt(t.Context(), op))
+	testkit.NoError(t, a.Attempt(t.Context(), op))
 	s.Audit(t, list(op))
 
-	must(t, s.js.DeleteStream(t.Context(), s.config.Name))
-	eventually(t, func() error { return refused(a.Check(t.Context(), op), "no stream covers") }) // the cache expires
+	testkit.NoError(t, s.js.DeleteStream(t.Context(), s.config.Name))
+	publishtest.Poller.Eventually(t, func() error { return refused(a.Check(t.Context(), op), "no stream covers") }) // the cache expires
 }
 
 func TestFullStreamDelaysDelivery(t *testing.T) {
@@ -325,7 +324,7 @@ func testFullStream(t *testing.T, server *natstest.Server, replicas int) {
 	a, op := s.agent(t), s.Operation(3)
 	op.Messages[2] = `{"subject":"` + s.config.Name + `.other","value":2}`
 	for range 3 {
-		eventually(t, func() error { // a replicated stream may lack a leader at first
+		publishtest.Poller.Eventually(t, func() error { // a replicated stream may lack a leader at first
 			return errors.Join(a.Check(t.Context(), op), unavailable(a.Attempt(t.Context(), op), "messages[1] (messages[0] is already stored)", "maximum messages per subject exceeded"))
 		})
 	}
@@ -340,15 +339,15 @@ func TestInterestStreamWithoutConsumersAcknowledges(t *testing.T) {
 	t.Parallel()
 	s := newStream(t, shared, jetstream.StreamConfig{Retention: jetstream.InterestPolicy})
 	a, op := s.agent(t), s.Operation(2)
-	must(t, a.Attempt(t.Context(), op))
-	must(t, a.Attempt(t.Context(), op))
+	testkit.NoError(t, a.Attempt(t.Context(), op))
+	testkit.NoError(t, a.Attempt(t.Context(), op))
 }
 
 func TestRepeatAfterDuplicateWindowHasTheSameID(t *testing.T) {
 	t.Parallel()
 	s := newStream(t, shared, jetstream.StreamConfig{Duplicates: 100 * time.Millisecond})
 	a, op := s.agent(t), s.Operation(1)
-	eventually(t, func() error {
+	publishtest.Poller.Eventually(t, func() error {
 		if a.Deliver(t, op); len(s.messages(t)) < 2 {
 			return errors.New("no second copy")
 		}
@@ -364,7 +363,7 @@ func TestAgentReconnectsAfterProtocolError(t *testing.T) {
 	s := newStream(t, natstest.Start(t, "max_control_line: 512"), jetstream.StreamConfig{})
 	a, op := s.agent(t), s.Operation(1)
 	long := publishtest.NewOperation(`{"subject":"` + s.config.Name + "." + strings.Repeat("x", 600) + `","value":0}`)
-	must(t, unavailable(a.Attempt(t.Context(), long)))
+	testkit.NoError(t, unavailable(a.Attempt(t.Context(), long)))
 	a.Deliver(t, op)
 	s.Audit(t, list(op))
 }
@@ -379,10 +378,10 @@ func TestRepliesOfSubscribersAreIgnored(t *testing.T) {
 			_ = m.Respond([]byte(reply)) // fails if m is itself a reply
 		}
 	})
-	must(t, errors.Join(err, conn.Flush()))
+	testkit.NoError(t, errors.Join(err, conn.Flush()))
 	a, op := s.agent(t), s.Operation(50)
-	must(t, a.Check(t.Context(), op))
-	must(t, a.Attempt(t.Context(), op))
+	testkit.NoError(t, a.Check(t.Context(), op))
+	testkit.NoError(t, a.Attempt(t.Context(), op))
 
 	// Now only the subscriber replies, which must not count as stored.
 	s.config.Subjects = []string{"moved"}
@@ -392,7 +391,7 @@ func TestRepliesOfSubscribersAreIgnored(t *testing.T) {
 	if a.Attempt(ctx, s.Operation(1)) == nil {
 		t.Error("a message without a stream was reported as stored")
 	}
-	must(t, subscription.Unsubscribe())
+	testkit.NoError(t, subscription.Unsubscribe())
 	s.Audit(t, list(op))
 }
 
@@ -402,9 +401,9 @@ func TestReplacedBrokerIsDetected(t *testing.T) {
 	s := newStream(t, server, jetstream.StreamConfig{})
 	publishtest.Replaced(t, s.Queue, func() {
 		name, err := s.js.StreamNameBySubject(t.Context(), idSubject)
-		must(t, err)
-		must(t, s.js.DeleteStream(t.Context(), name))
+		testkit.NoError(t, err)
+		testkit.NoError(t, s.js.DeleteStream(t.Context(), name))
 		server.Shutdown()
-		must(t, server.Restart())
+		testkit.NoError(t, server.Restart())
 	})
 }

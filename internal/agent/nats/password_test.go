@@ -13,6 +13,7 @@ import (
 	"github.com/assent-tx/assent/internal/test/support/dsntest"
 	"github.com/assent-tx/assent/internal/test/support/natstest"
 	"github.com/assent-tx/assent/internal/test/support/publishtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestNewConnectionsUseARotatedPassword(t *testing.T) {
@@ -25,8 +26,8 @@ func TestNewConnectionsUseARotatedPassword(t *testing.T) {
 	file, replace := dsntest.File(t, "nats://app:first@"+server.Address)
 	a, op := publishtest.Start(t, &Settings{Connection: agent.Connection{DSNFile: file}}), s.Operation(1)
 
-	must(t, server.Reload(users("second")))
-	publishtest.Eventually(t, func() error { return publishtest.Unavailable(a.Check(t.Context(), op)) })
+	testkit.NoError(t, server.Reload(users("second")))
+	publishtest.Poller.Eventually(t, func() error { return publishtest.Unavailable(a.Check(t.Context(), op)) })
 	replace("nats://app:second@" + server.Address)
 	a.Deliver(t, op)
 	s.Audit(t, list(op))

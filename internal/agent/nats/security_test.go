@@ -16,14 +16,15 @@ import (
 	"github.com/assent-tx/assent/internal/test/support/certtest"
 	"github.com/assent-tx/assent/internal/test/support/natstest"
 	"github.com/assent-tx/assent/internal/test/support/publishtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // publishes checks that an agent with the settings validates and stores an operation.
 func publishes(t *testing.T, s *stream, settings *Settings) {
 	t.Helper()
 	a, op := publishtest.Start(t, settings), s.Operation(1)
-	must(t, a.Check(t.Context(), op))
-	must(t, a.Attempt(t.Context(), op))
+	testkit.NoError(t, a.Check(t.Context(), op))
+	testkit.NoError(t, a.Attempt(t.Context(), op))
 	s.Audit(t, list(op))
 }
 
@@ -50,11 +51,11 @@ type key struct {
 func newKey(t *testing.T, kind nkeys.PrefixByte) key {
 	t.Helper()
 	pair, err := nkeys.CreatePair(kind)
-	must(t, err)
+	testkit.NoError(t, err)
 	public, err := pair.PublicKey()
-	must(t, err)
+	testkit.NoError(t, err)
 	seed, err := pair.Seed()
-	must(t, err)
+	testkit.NoError(t, err)
 	return key{pair, public, string(seed)}
 }
 
@@ -65,7 +66,7 @@ func (k key) issue(t *testing.T, subject key, claims string) string {
 	text := encode([]byte(`{"typ":"JWT","alg":"ed25519-nkey"}`)) + "." +
 		encode(fmt.Appendf(nil, `{"iat":1,"iss":%q,"sub":%q,"nats":{"version":2,%s}}`, k.public, subject.public, claims))
 	signature, err := k.Sign([]byte(text))
-	must(t, err)
+	testkit.NoError(t, err)
 	return text + "." + encode(signature)
 }
 
@@ -97,7 +98,7 @@ func TestAuthenticatesWithCredentialsFile(t *testing.T) {
 	settings := dsn(server.Address)
 	settings.Creds = credentials(account)
 	publishes(t, newStream(t, server, jetstream.StreamConfig{Name: "orders"}, nats.UserCredentials(settings.Creds)), settings)
-	must(t, refused(publishtest.Start(t, settings).Check(t.Context(), publishtest.NewOperation(`{"subject":"orders.private","value":0}`)), "not_authorized"))
+	testkit.NoError(t, refused(publishtest.Start(t, settings).Check(t.Context(), publishtest.NewOperation(`{"subject":"orders.private","value":0}`)), "not_authorized"))
 	settings.Creds = credentials(newKey(t, nkeys.PrefixByteAccount))
 	publishtest.FailsToStart(t, settings, "check the credentials")
 }
@@ -105,9 +106,9 @@ func TestAuthenticatesWithCredentialsFile(t *testing.T) {
 func TestPublishesOverMutualTLS(t *testing.T) {
 	t.Parallel()
 	files, err := certtest.NewFiles(t.TempDir())
-	must(t, err)
+	testkit.NoError(t, err)
 	other, err := certtest.NewFiles(t.TempDir())
-	must(t, err)
+	testkit.NoError(t, err)
 	config := func(more string) string {
 		return fmt.Sprintf(`tls { cert_file: %q, key_file: %q, ca_file: %q, verify: true, timeout: 60, %s }`, files.ServerCert, files.ServerKey, files.CA, more)
 	}
@@ -146,20 +147,20 @@ func TestMissingPermissionsAreReportedUntilGranted(t *testing.T) {
 	}
 	for _, subject := range []string{"orders.private", "orders.eu.paid"} {
 		op := publishtest.NewOperation(`{"subject":"` + subject + `","value":0}`)
-		must(t, refused(a.Check(t.Context(), op), "not_authorized", subject))
-		must(t, refused(a.Attempt(t.Context(), op), "not_authorized", subject))
+		testkit.NoError(t, refused(a.Check(t.Context(), op), "not_authorized", subject))
+		testkit.NoError(t, refused(a.Attempt(t.Context(), op), "not_authorized", subject))
 	}
 
 	first, second := s.Operation(1), s.Operation(1)
-	must(t, a.Check(t.Context(), first))
-	must(t, server.Reload(withPermissions(`[`+lookups+`]`, `"_INBOX_app.>"`)))
-	eventually(t, func() error { return refused(a.Attempt(t.Context(), first), "not_authorized") })
-	must(t, refused(a.Check(t.Context(), second), "not_authorized"))
+	testkit.NoError(t, a.Check(t.Context(), first))
+	testkit.NoError(t, server.Reload(withPermissions(`[`+lookups+`]`, `"_INBOX_app.>"`)))
+	publishtest.Poller.Eventually(t, func() error { return refused(a.Attempt(t.Context(), first), "not_authorized") })
+	testkit.NoError(t, refused(a.Check(t.Context(), second), "not_authorized"))
 
-	must(t, server.Reload(withPermissions(`">"`, `"nothing"`)))
-	eventually(t, func() error { return unavailable(a.Attempt(t.Context(), first), "may not subscribe to its inbox") })
+	testkit.NoError(t, server.Reload(withPermissions(`">"`, `"nothing"`)))
+	publishtest.Poller.Eventually(t, func() error { return unavailable(a.Attempt(t.Context(), first), "may not subscribe to its inbox") })
 
-	must(t, server.Reload(withPermissions(`">"`, `">"`)))
+	testkit.NoError(t, server.Reload(withPermissions(`">"`, `">"`)))
 	a.Deliver(t, first)
 	a.Deliver(t, second)
 	s.Audit(t, list(first, second))
@@ -175,7 +176,7 @@ func TestPermissionsForLookupsAreRequired(t *testing.T) {
 
 func TestPermissionsFromAnotherServerAreIgnored(t *testing.T) {
 	var info userInfo
-	must(t, json.Unmarshal([]byte(`{"server":{"id":"A"},"data":{"permissions":{"publish":{"deny":[">"]}}}}`), &info))
+	testkit.NoError(t, json.Unmarshal([]byte(`{"server":{"id":"A"},"data":{"permissions":{"publish":{"deny":[">"]}}}}`), &info))
 	if rules, err := info.rules("A"); err != nil || rules.allows("orders") {
 		t.Errorf("from the connected server: got %+v, %v", rules, err)
 	}

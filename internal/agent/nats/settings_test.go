@@ -11,6 +11,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/test/support/publishtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func dsn(text string) *Settings { return &Settings{Connection: agent.Connection{DSN: text}} }
@@ -18,7 +19,7 @@ func dsn(text string) *Settings { return &Settings{Connection: agent.Connection{
 func writeFile(t *testing.T, text string) string {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), "file")
-	must(t, os.WriteFile(name, []byte(text), 0o600))
+	testkit.NoError(t, os.WriteFile(name, []byte(text), 0o600))
 	return name
 }
 
@@ -46,7 +47,7 @@ func TestCommonDSNFormsAreParsed(t *testing.T) {
 		}
 		var o nats.Options
 		for _, option := range target.options {
-			must(t, option(&o))
+			testkit.NoError(t, option(&o))
 		}
 		if o.UserInfo != nil {
 			o.User, o.Password = o.UserInfo()

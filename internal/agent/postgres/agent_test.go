@@ -23,6 +23,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 	"github.com/assent-tx/assent/rm/rmtest"
 )
@@ -426,7 +427,7 @@ func forgottenDuringFastPath(t *testing.T, b *fixture) {
 			ok, _ := a.prepareInOneTrip(context.WithoutCancel(t.Context()), &script, work)
 			done <- ok
 		}()
-		eventually(t, func() error {
+		testkit.Eventually(t, func() error {
 			if queryValue[int](t, db, `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'`) != 1 {
 				return errors.New("nobody waits for the row")
 			}
@@ -555,26 +556,6 @@ func locks(t *testing.T, b *fixture) {
 	finish(t, a, id, participant.PhaseCommit, participant.OutcomeCommitted)
 	if n := queryValue[int](t, db, `SELECT balance FROM account WHERE id = 1`); n != 95 {
 		t.Errorf("balance %d, want 95", n)
-	}
-}
-
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
-
-func eventually(t *testing.T, check func() error) {
-	t.Helper()
-	for end := time.Now().Add(deadline); ; time.Sleep(5 * time.Millisecond) {
-		err := check()
-		if err == nil {
-			return
-		}
-		if time.Now().After(end) {
-			t.Fatal(err)
-		}
 	}
 }
 

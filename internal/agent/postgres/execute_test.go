@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
+	"github.com/assent-tx/assent/internal/test/support/metrictest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -55,20 +55,6 @@ const (
 	rows1 = `{"statements":[{"row_count":1,"rows":[{"balance":%d}]}]}`
 )
 
-// executeCount returns the number of execute calls with the given response.
-func executeCount(t *testing.T, r *prometheus.Registry, answer string) float64 {
-	t.Helper()
-	for _, family := range must(r.Gather()) {
-		for _, m := range family.GetMetric() {
-			if family.GetName() == "assent_agent_executes_total" && m.GetLabel()[0].GetValue() == answer {
-				return m.GetCounter().GetValue()
-			}
-		}
-	}
-	t.Fatalf("no metric for the response %s", answer)
-	return 0
-}
-
 // Rows are returned before the commit, and a branch sees its own writes.
 func executes(t *testing.T, b *fixture) {
 	dsn := b.database(t)
@@ -100,7 +86,7 @@ func executes(t *testing.T, b *fixture) {
 		t.Errorf("balance %d, want 90", n)
 	}
 	for answer, want := range map[string]float64{"executed": 4, participant.ReasonBranchEnded: 1} {
-		if n := executeCount(t, registry, answer); n != want {
+		if n := metrictest.Value(t, registry, "assent_agent_executes_total", `answer="`+answer+`"`); n != want {
 			t.Errorf("%v executes returned %s, want %v", n, answer, want)
 		}
 	}
@@ -221,7 +207,7 @@ func executeSessionKilled(t *testing.T, b *fixture) {
 	a, db := start(t, dsn, nil), open(t, dsn)
 	kill := func() {
 		t.Helper()
-		eventually(t, func() error { // a killed session stays listed for a moment
+		testkit.Eventually(t, func() error { // a killed session stays listed for a moment
 			if n := queryValue[int](t, db, `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND state = 'idle in transaction'`); n != 1 {
 				return fmt.Errorf("%d sessions are in a transaction", n)
 			}
@@ -315,7 +301,7 @@ func executeLimits(t *testing.T, b *fixture) {
 	id := newID()
 	vote(t, a, prepareCall(id, op(`{"sql":"UPDATE account SET note = 'plain' WHERE id = 3"}`)), "yes", "")
 	finish(t, a, id, participant.PhaseCommit, participant.OutcomeCommitted)
-	eventually(t, func() error {
+	testkit.Eventually(t, func() error {
 		if n := a.OpenBranches(); n != 0 {
 			return fmt.Errorf("%d branches are open", n)
 		}

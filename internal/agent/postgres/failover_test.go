@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -31,7 +32,7 @@ func TestFailoverMovesTheAgentToTheNewPrimary(t *testing.T) {
 			a := start(t, dsn, nil)
 			for i, c := range []struct{ primary, standby *fixture }{{one, two}, {two, one}} {
 				held := newID()
-				eventually(t, func() error {
+				testkit.Eventually(t, func() error {
 					v, err := a.Prepare(t.Context(), prepareCall(held, op(fmt.Sprintf(`{"sql":"UPDATE account SET balance = 7 WHERE id = %d"}`, 2+i))))
 					if err == nil && v.Vote != "yes" {
 						t.Fatalf("vote = %+v, want yes", v)
@@ -49,21 +50,21 @@ func TestFailoverMovesTheAgentToTheNewPrimary(t *testing.T) {
 					t.Fatal(err)
 				}
 				// No response is wrong during the failover.
-				eventually(t, func() error {
+				testkit.Eventually(t, func() error {
 					o, err := a.Status(t.Context(), finishCall(held, participant.PhaseStatus))
 					if err == nil && o != participant.OutcomePrepared {
 						t.Fatalf("the status of a prepared branch: %s", o)
 					}
 					return err
 				})
-				eventually(t, func() error {
+				testkit.Eventually(t, func() error {
 					o, err := a.Finish(t.Context(), finishCall(held, participant.PhaseCommit))
 					if err == nil && o != participant.OutcomeCommitted {
 						t.Fatalf("commit: %s", o)
 					}
 					return err
 				})
-				eventually(t, func() error {
+				testkit.Eventually(t, func() error {
 					v, err := a.Prepare(t.Context(), prepareCall(newID(), op(`{"sql":"INSERT INTO effect (marker) VALUES ('x')"}`)))
 					if err == nil && v.Vote != "yes" {
 						t.Fatalf("vote = %+v, want yes", v)

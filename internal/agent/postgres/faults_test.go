@@ -14,6 +14,7 @@ import (
 	_ "github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/assent-tx/assent/internal/test/support/proxytest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -128,7 +129,7 @@ func crashes(t *testing.T, b *fixture) {
 			a.Close()
 			a = start(t, dsn, nil)
 		}
-		eventually(t, func() error {
+		testkit.Eventually(t, func() error {
 			v, err := a.Prepare(t.Context(), prepareCall(committed, op(take5)))
 			if err == nil && v.Vote != "yes" {
 				err = fmt.Errorf("voted %+v", v)
@@ -137,7 +138,7 @@ func crashes(t *testing.T, b *fixture) {
 		})
 		finish(t, a, committed, participant.PhaseCommit, participant.OutcomeCommitted)
 		finish(t, a, rolled, participant.PhaseRollback, participant.OutcomeRolledBack)
-		eventually(t, func() error { return db.PingContext(t.Context()) })
+		testkit.Eventually(t, func() error { return db.PingContext(t.Context()) })
 		if got := queryValue[string](t, db, `SELECT string_agg(balance::text, ' ' ORDER BY id) FROM account WHERE id < 3`); got != fmt.Sprint(95-5*i, " 100") {
 			t.Errorf("round %d: %s", i, got)
 		}

@@ -7,8 +7,8 @@ import (
 	"database/sql"
 	"errors"
 	"testing"
-	"time"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -72,15 +72,12 @@ func outlivesItsCall(t *testing.T, b *fixture) {
 // waiting returns the only session that waits for a lock.
 func waiting(t *testing.T, db *sql.DB) (pid int) {
 	t.Helper()
-	for end := time.Now().Add(deadline); time.Now().Before(end); time.Sleep(time.Millisecond) {
+	testkit.Await(t, "a session waits for a lock", func() bool {
 		err := db.QueryRowContext(t.Context(), `SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'`).Scan(&pid)
-		if err == nil {
-			return pid
-		}
 		if !errors.Is(err, sql.ErrNoRows) {
-			t.Fatal(err)
+			testkit.NoError(t, err)
 		}
-	}
-	t.Fatal("no session waits for a lock")
-	return 0
+		return err == nil
+	})
+	return pid
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -54,7 +55,7 @@ operations:
 	running.Go(func() { _ = opened.Run(ctx) })
 	defer running.Wait()
 	defer stop()
-	eventually(t, func() error { // declared operations wait for the registration
+	testkit.Eventually(t, func() error { // declared operations wait for the registration
 		_, err := decode(ctx, a.catalog, "", []byte(debit), 0)
 		return err
 	})
@@ -76,7 +77,7 @@ operations:
 	id = newID()
 	a.mustExecute(t, executeCall(id, debit), `{"statements":[{"row_count":1}]}`)
 	writeOperations(t, path, fmt.Sprintf(file, "SELECT $1::int + $2::int"))
-	eventually(t, func() error {
+	testkit.Eventually(t, func() error {
 		if op, err := decode(t.Context(), a.catalog, "", []byte(debit), 0); err != nil || !onlyQueries(op) {
 			return errors.Join(errors.New("the file was not reloaded"), err)
 		}

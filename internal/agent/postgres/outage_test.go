@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -18,7 +19,7 @@ func TestOutageIsReportedWithItsCause(t *testing.T) {
 	a := start(t, f.database(t), nil)
 	expect := func(cause string) {
 		t.Helper()
-		eventually(t, func() error { // the first calls find the pool's broken connections
+		testkit.Eventually(t, func() error { // the first calls find the pool's broken connections
 			_, prepare := a.Prepare(t.Context(), prepareCall(newID(), op(`{"sql":"INSERT INTO effect (marker) VALUES ('x')"}`)))
 			_, rollback := a.Finish(t.Context(), finishCall(newID(), participant.PhaseRollback))
 			_, list := a.InDoubt(t.Context(), "", 0, 1)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -73,7 +74,7 @@ func ownVotes(t *testing.T, b *fixture) {
 				t.Fatalf("a session has %d prepared statements for votes, error %v; want at most 1", n, err)
 			}
 			total += n
-			must(session.Exec(t.Context(), `DEALLOCATE ALL`))
+			testkit.Must(session.Exec(t.Context(), `DEALLOCATE ALL`))
 		})
 		if (total > 0) != wantPrepared {
 			t.Errorf("the sessions have %d prepared statements for votes; want some: %t", total, wantPrepared)
@@ -87,7 +88,7 @@ func ownVotes(t *testing.T, b *fixture) {
 func forEachSession(t *testing.T, a *database, f func(*pgxpool.Conn)) {
 	t.Helper()
 	for range a.pool.Stat().MaxConns() {
-		session := must(a.pool.Acquire(t.Context()))
+		session := testkit.Must(a.pool.Acquire(t.Context()))
 		defer session.Release() // only after the loop, so that each iteration gets a different session
 		f(session)
 	}

@@ -5,8 +5,8 @@ package postgres
 import (
 	"context"
 	"testing"
-	"time"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -32,11 +32,7 @@ func commitOvertakesPrepares(t *testing.T, b *fixture) {
 		}()
 	}
 	const waiters = `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'`
-	for end := time.Now().Add(deadline); queryValue[int](t, db, waiters) < conns-1; time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("the prepares do not wait for the row")
-		}
-	}
+	testkit.Await(t, "the prepares wait for the row", func() bool { return queryValue[int](t, db, waiters) >= conns-1 })
 	ctx, cancel := context.WithTimeout(t.Context(), deadline)
 	defer cancel()
 	if o, err := a.Finish(ctx, finishCall(holder, participant.PhaseCommit)); err != nil {

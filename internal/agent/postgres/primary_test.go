@@ -15,6 +15,7 @@ import (
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
 	"github.com/assent-tx/assent/internal/test/support/proxytest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -50,7 +51,7 @@ func TestAgentLeavesAFormerPrimary(t *testing.T) {
 		// All attempts share one long timeout, so that no connection is discarded merely because an attempt timed out.
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		eventually(t, func() error {
+		testkit.Eventually(t, func() error {
 			_, err := a.Finish(ctx, finishCall(id, participant.PhaseCommit))
 			return err
 		})
@@ -83,7 +84,7 @@ func TestAgentLeavesAFormerPrimary(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, func() error {
+		testkit.Eventually(t, func() error {
 			err := tryOpen(t.Context(), dsn)
 			if _, waits := errors.AsType[*agent.UnreachableError](err); !waits {
 				return errors.Join(errors.New("a starting agent does not wait"), err)

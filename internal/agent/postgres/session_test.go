@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -59,7 +60,7 @@ func roles(t *testing.T, b *fixture) {
 // waitForIdlePool waits until no session is in use or being reset, so that the next call reuses the last one.
 func waitForIdlePool(t *testing.T, a *database) {
 	t.Helper()
-	eventually(t, func() error {
+	testkit.Eventually(t, func() error {
 		if n := a.pool.Stat().AcquiredConns(); n != 0 {
 			return fmt.Errorf("%d sessions are in use", n)
 		}
@@ -106,7 +107,7 @@ func sessions(t *testing.T, b *fixture) {
 			waitForIdlePool(t, a)
 			c := prepareCall(newID(), op(leaves))
 			c.OnePhase = !strings.Contains(leaves, "UPDATE")
-			if v := must(a.Prepare(t.Context(), c)); v.Vote == "no" {
+			if v := testkit.Must(a.Prepare(t.Context(), c)); v.Vote == "no" {
 				t.Fatalf("pooled %t: %s: voted no: %s", pooled, leaves, v.Reason)
 			}
 			if !c.OnePhase {

@@ -5,7 +5,6 @@ package postgres
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"net"
 	"net/url"
 	"strings"
@@ -17,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -50,16 +50,6 @@ func writesByFunctions(t *testing.T, b *fixture) {
 		t.Errorf("executed: %d large objects, want %d", got, want+1)
 	}
 	vote(t, a, prepareCall(newID(), op(`{"sql":"SELECT made()"}`)), "read_only", "")
-}
-
-func becomes(t *testing.T, what string, so func() bool) {
-	t.Helper()
-	eventually(t, func() error {
-		if so() {
-			return nil
-		}
-		return errors.New("not yet: " + what)
-	})
 }
 
 // Statements whose effect would outlast the transaction are rejected.
@@ -118,7 +108,7 @@ func standby(t *testing.T, b *fixture) {
 			t.Errorf("the first prepare: %+v", v)
 		}
 	})
-	becomes(t, "it waits", func() bool {
+	testkit.Await(t, "it waits", func() bool {
 		return queryValue[int](t, db, `SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'`) > 0 && prepared(t, db) == 3
 	})
 	for range 2 {
@@ -146,7 +136,7 @@ func idleSessionEnded(t *testing.T, b *fixture) {
 	if x, err := a.Execute(t.Context(), executeCall(id, steps[0])); err != nil || !x.Executed {
 		t.Fatal(x, err)
 	}
-	becomes(t, "the session is gone", func() bool {
+	testkit.Await(t, "the session is gone", func() bool {
 		return queryValue[int](t, db, `SELECT count(*) FROM pg_stat_activity WHERE state = 'idle in transaction'`) == 0
 	})
 	v, err := a.Prepare(t.Context(), prepareRest(id, 1, steps...))

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func stalledSessionsAreEnded(t *testing.T, b *fixture) {
@@ -30,7 +31,7 @@ func stalledSessionsAreEnded(t *testing.T, b *fixture) {
 	}
 	stalled := func(want string) {
 		t.Helper()
-		eventually(t, func() error {
+		testkit.Eventually(t, func() error {
 			var got string
 			err := db.QueryRowContext(t.Context(), `SELECT coalesce(string_agg(application_name, ',' ORDER BY application_name), '') FROM pg_stat_activity
 				WHERE datname = current_database() AND state = 'active' AND wait_event = 'ClientRead' AND backend_xid IS NOT NULL`).Scan(&got)

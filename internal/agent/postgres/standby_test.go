@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -109,7 +110,7 @@ func TestVotesAndCommitsWaitForSynchronousStandby(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, v := range targets {
-		eventually(t, func() error {
+		testkit.Eventually(t, func() error {
 			o, err := v.a.Finish(t.Context(), finishCall(v.old, participant.PhaseCommit))
 			if err == nil && o != participant.OutcomeCommitted {
 				err = errors.New(name + ": " + string(o))

@@ -18,6 +18,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/test/support/certtest"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -35,7 +36,7 @@ func TestTLSEncryptsSessionsAndVerifiesTheServer(t *testing.T) {
 		if err := c.SQL(t.Context(), "postgres", "ALTER SYSTEM SET ssl = on", "SELECT pg_reload_conf()"); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, func() error { return presents(t.Context(), c, cert) }) // reloading takes a moment
+		testkit.Eventually(t, func() error { return presents(t.Context(), c, cert) }) // reloading takes a moment
 	}
 	if err := c.Provide("pg_hba.conf", []byte("hostssl all app 127.0.0.1/32 scram-sha-256\nhost all postgres 127.0.0.1/32 trust\n")); err != nil {
 		t.Fatal(err)
@@ -92,13 +93,13 @@ func TestTLSEncryptsSessionsAndVerifiesTheServer(t *testing.T) {
 			return nil
 		}
 	}
-	eventually(t, waits(1))
+	testkit.Eventually(t, waits(1))
 	cancel()
 	if err := <-gone; err == nil {
 		t.Error("the canceled call succeeded")
 	}
 	finish(t, a, given, participant.PhaseRollback, participant.OutcomeRolledBack)
-	eventually(t, waits(0))
+	testkit.Eventually(t, waits(0))
 	finish(t, a, first, participant.PhaseCommit, participant.OutcomeCommitted)
 
 	// The server's certificate is renewed for another name.

@@ -12,6 +12,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/assent-tx/assent/internal/test/support/publishtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // sharedExchange has a second queue, "audit". Both queues get the routing keys order.*, and only "billing" gets "paid".
@@ -26,8 +27,8 @@ func newSharedExchange(t *testing.T, audit amqp.Table) *sharedExchange {
 	s.bind(t, "order.*")
 	s.admin = server.Channel(t, s.name)
 	_, err := s.admin.QueueDeclare("audit", true, false, false, false, audit)
-	must(t, err)
-	must(t, s.admin.QueueBind("audit", "order.*", "orders", false, nil))
+	testkit.NoError(t, err)
+	testkit.NoError(t, s.admin.QueueBind("audit", "order.*", "orders", false, nil))
 	return s
 }
 
@@ -40,7 +41,7 @@ func forBoth(order int) *publishtest.Operation {
 func (s *sharedExchange) copies(t *testing.T) int {
 	t.Helper()
 	q, err := s.admin.QueueDeclarePassive("billing", true, false, false, false, nil)
-	must(t, err)
+	testkit.NoError(t, err)
 	return q.Messages
 }
 
@@ -68,7 +69,7 @@ func (s *sharedExchange) timeOut(t *testing.T, a *publishtest.Agent, ops ...*pub
 			}
 		})
 	}
-	eventually(t, func() error {
+	publishtest.Poller.Eventually(t, func() error {
 		if got := s.copies(t); got < want {
 			return fmt.Errorf("%d of %d calls got no channel", want-got, len(ops))
 		}
@@ -90,7 +91,7 @@ func TestUnavailableQueueLeavesChannelsForTheOthers(t *testing.T) {
 		s.timeOut(t, a, ops...)
 	}
 	healthy := s.Operation(1)
-	must(t, a.Attempt(t.Context(), healthy))
+	testkit.NoError(t, a.Attempt(t.Context(), healthy))
 
 	resume()
 	for _, list := range lists {
@@ -116,11 +117,11 @@ func TestUnavailableQueueWithManyRoutingKeysHoldsFewCalls(t *testing.T) {
 		go func() { ended <- a.Attempt(t.Context(), op) }()
 	}
 	for range calls - maxLongWaits {
-		must(t, unavailable(<-ended, "no response"))
+		testkit.NoError(t, unavailable(<-ended, "no response"))
 	}
 	resume()
 	for range maxLongWaits {
-		must(t, <-ended)
+		testkit.NoError(t, <-ended)
 	}
 	for _, list := range lists {
 		a.Deliver(t, list[0])
@@ -151,18 +152,18 @@ func TestCallsFailAtOnceWhileAProbeWaitsForItsConfirm(t *testing.T) {
 			time.Sleep(10 * time.Millisecond) // limits the load
 		}
 	})
-	eventually(t, func() error {
+	publishtest.Poller.Eventually(t, func() error {
 		if s.copies(t) < 2 {
 			return fmt.Errorf("the probe %s was not published", probe.Transaction)
 		}
 		return nil
 	})
 	for range 100 {
-		must(t, unavailable(a.Attempt(t.Context(), waiting), `exchange "orders"`, "does not confirm"))
+		testkit.NoError(t, unavailable(a.Attempt(t.Context(), waiting), `exchange "orders"`, "does not confirm"))
 	}
 	resume()
 	running.Wait()
-	must(t, a.Attempt(t.Context(), waiting))
+	testkit.NoError(t, a.Attempt(t.Context(), waiting))
 	s.holdsOnce(t, first, probe, waiting)
 }
 
@@ -180,7 +181,7 @@ func TestFullQueueDoesNotFloodTheOthers(t *testing.T) {
 			}
 			for range rounds {
 				for _, list := range lists {
-					must(t, unavailable(a.Attempt(t.Context(), list[0]), `exchange "orders"`, "it is full"))
+					testkit.NoError(t, unavailable(a.Attempt(t.Context(), list[0]), `exchange "orders"`, "it is full"))
 				}
 			}
 			// Each message is published once. After that, the backoff allows each routing key five probes before it reaches
@@ -189,16 +190,16 @@ func TestFullQueueDoesNotFloodTheOthers(t *testing.T) {
 				t.Errorf("%d attempts put %d copies into the healthy queue, want at most %d", events*rounds, got, limit)
 			}
 			healthy := s.Operation(1)
-			must(t, a.Attempt(t.Context(), healthy))
+			testkit.NoError(t, a.Attempt(t.Context(), healthy))
 
 			// After a routing key's first confirm, its backlog drains without another failed call.
 			_, err := s.admin.QueueDelete("audit", false, false, false)
-			must(t, err)
+			testkit.NoError(t, err)
 			for _, list := range lists[:keys] {
 				a.Deliver(t, list[0])
 			}
 			for _, list := range lists[keys:] {
-				must(t, a.Attempt(t.Context(), list[0]))
+				testkit.NoError(t, a.Attempt(t.Context(), list[0]))
 			}
 			s.Audit(t, append(lists, []*publishtest.Operation{healthy})...)
 		})

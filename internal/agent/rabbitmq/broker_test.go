@@ -23,16 +23,15 @@ import (
 	"github.com/assent-tx/assent/internal/test/support/proxytest"
 	"github.com/assent-tx/assent/internal/test/support/publishtest"
 	"github.com/assent-tx/assent/internal/test/support/rabbittest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 var (
 	// server is shared. Tests that disturb it do not run in parallel.
 	server *rabbittest.Server
 
-	must        = publishtest.Must
 	refused     = publishtest.Refused
 	unavailable = publishtest.Unavailable
-	eventually  = publishtest.Eventually
 )
 
 func TestMain(m *testing.M) {
@@ -74,7 +73,7 @@ func newVhost(t *testing.T, queueArguments amqp.Table) *vhost {
 	}
 	ch := server.Channel(t, v.name)
 	_, err := ch.QueueDeclare("billing", true, false, false, false, queueArguments)
-	must(t, err)
+	testkit.NoError(t, err)
 	v.bind(t, "paid")
 	return v
 }
@@ -83,15 +82,15 @@ func newVhost(t *testing.T, queueArguments amqp.Table) *vhost {
 func (v *vhost) bind(t *testing.T, key string) {
 	t.Helper()
 	ch := server.Channel(t, v.name)
-	must(t, ch.ExchangeDeclare("orders", "topic", true, false, false, false, nil))
-	must(t, ch.QueueBind("billing", key, "orders", false, nil))
+	testkit.NoError(t, ch.ExchangeDeclare("orders", "topic", true, false, false, false, nil))
+	testkit.NoError(t, ch.QueueBind("billing", key, "orders", false, nil))
 }
 
 // receive empties the queue, and returns all messages that it has ever held.
 func (v *vhost) receive(t testing.TB) []amqp.Delivery {
 	t.Helper()
 	messages, err := rabbittest.Drain(server.Channel(t, v.name), "billing")
-	must(t, err)
+	testkit.NoError(t, err)
 	v.received = append(v.received, messages...)
 	return v.received
 }
@@ -133,9 +132,9 @@ func testRestart(t *testing.T, stop func(), classic, replicated *vhost) {
 	defer cancel()
 	for _, v := range []*vhost{classic, replicated} {
 		target, err := dsn(server.URL(v.name)).target(nil)
-		must(t, err)
+		testkit.NoError(t, err)
 		b, err := open(ctx, target, false, &agent.Environment{Logger: slog.New(slog.DiscardHandler)})
-		must(t, err)
+		testkit.NoError(t, err)
 		t.Cleanup(b.Close)
 		op := &operation{Messages: []message{{To: destination{Exchange: "orders"}}, {To: destination{RoutingKey: "billing"}}}}
 		running.Go(func() {
@@ -166,11 +165,11 @@ func TestResourceAlarmFailsCallsWithoutBlocking(t *testing.T) {
 		defer cancel()
 		return unavailable(call(ctx, op), "resource alarm", "low on disk")
 	}
-	eventually(t, func() error { return briefly(a.Attempt, op) })
+	publishtest.Poller.Eventually(t, func() error { return briefly(a.Attempt, op) })
 	unroutable := publishtest.NewOperation(`{"exchange":"orders","mandatory":false,"value":0}`)
-	eventually(t, func() error { return briefly(stopped.Attempt, unroutable) })
+	publishtest.Poller.Eventually(t, func() error { return briefly(stopped.Attempt, unroutable) })
 	for range 100 { // these neither wait nor send further copies
-		must(t, unavailable(a.Attempt(t.Context(), op), "resource alarm"))
+		testkit.NoError(t, unavailable(a.Attempt(t.Context(), op), "resource alarm"))
 	}
 	if a.Metric(t, gauge) != 1 {
 		t.Errorf("%s is not 1", gauge)
@@ -190,8 +189,8 @@ func TestConsumersReceiveValuesAndHeadersUnchanged(t *testing.T) {
 	op := v.message(`"value":{"n": 1.10},"headers":{"type":"Zahlung ✓","empty":""}`)
 	op.Messages = append(op.Messages, `{"routing_key":"billing","value_base64":"AP8=","headers":{"content-type":"image/png"}}`, `{`+v.To+`,"value_base64":""}`)
 	a := v.agent(t)
-	must(t, a.Check(t.Context(), op))
-	must(t, a.Attempt(t.Context(), op))
+	testkit.NoError(t, a.Check(t.Context(), op))
+	testkit.NoError(t, a.Attempt(t.Context(), op))
 	var got []string
 	for _, m := range v.receive(t) {
 		got = append(got, fmt.Sprintf("%s %d %s/%s %s %q", m.MessageId, m.DeliveryMode, m.Exchange, m.RoutingKey, m.ContentType, m.Body))
@@ -209,13 +208,13 @@ func TestConsumersReceiveValuesAndHeadersUnchanged(t *testing.T) {
 func TestUnpublishableMessagesAreRefused(t *testing.T) {
 	t.Parallel()
 	v := newVhost(t, nil)
-	must(t, server.Channel(t, v.name).ExchangeDeclare("inner", "fanout", true, false, true, false, nil))
+	testkit.NoError(t, server.Channel(t, v.name).ExchangeDeclare("inner", "fanout", true, false, true, false, nil))
 	a := v.agent(t)
 	sized := func(n int) *publishtest.Operation { return v.message(`"value":"` + strings.Repeat("x", n-2) + `"`) }
 	to := func(fields string) *publishtest.Operation {
 		return publishtest.NewOperation(`{` + fields + `"value":0}`)
 	}
-	must(t, a.Check(t.Context(), sized(rabbittest.MaxMessageBytes))) // caching this must not let a larger one pass
+	testkit.NoError(t, a.Check(t.Context(), sized(rabbittest.MaxMessageBytes))) // caching this must not let a larger one pass
 	for _, c := range []struct {
 		op         *publishtest.Operation
 		cause, why string
@@ -253,10 +252,10 @@ func TestExclusiveQueuePassesValidation(t *testing.T) {
 	t.Parallel()
 	v := newVhost(t, nil)
 	_, err := server.Channel(t, v.name).QueueDeclare("replies", false, true, true, false, nil)
-	must(t, err)
+	testkit.NoError(t, err)
 	a := v.agent(t)
 	for _, queue := range []string{"replies", "billing"} { // the second needs a new channel
-		must(t, a.Check(t.Context(), publishtest.NewOperation(`{"routing_key":"`+queue+`","value":0}`)))
+		testkit.NoError(t, a.Check(t.Context(), publishtest.NewOperation(`{"routing_key":"`+queue+`","value":0}`)))
 	}
 }
 
@@ -265,17 +264,17 @@ func TestExchangeDeletedAfterValidationCausesARefusal(t *testing.T) {
 	v := newVhost(t, nil)
 	a, op := v.agent(t), v.Operation(2)
 	ch := server.Channel(t, v.name)
-	must(t, a.Check(t.Context(), op))
-	must(t, ch.ExchangeDelete("orders", false, false))
-	must(t, refused(a.Attempt(t.Context(), op), "no exchange 'orders'"))
-	must(t, refused(a.Check(t.Context(), op), "no exchange 'orders'"))
+	testkit.NoError(t, a.Check(t.Context(), op))
+	testkit.NoError(t, ch.ExchangeDelete("orders", false, false))
+	testkit.NoError(t, refused(a.Attempt(t.Context(), op), "no exchange 'orders'"))
+	testkit.NoError(t, refused(a.Check(t.Context(), op), "no exchange 'orders'"))
 	v.bind(t, "paid")
-	must(t, a.Check(t.Context(), op)) // a refusal is not cached
-	must(t, a.Attempt(t.Context(), op))
+	testkit.NoError(t, a.Check(t.Context(), op)) // a refusal is not cached
+	testkit.NoError(t, a.Attempt(t.Context(), op))
 	v.holdsOnce(t, op)
 
-	must(t, ch.ExchangeDelete("orders", false, false))
-	eventually(t, func() error { return refused(a.Check(t.Context(), op), "no exchange 'orders'") }) // the cache expires
+	testkit.NoError(t, ch.ExchangeDelete("orders", false, false))
+	publishtest.Poller.Eventually(t, func() error { return refused(a.Check(t.Context(), op), "no exchange 'orders'") }) // the cache expires
 }
 
 // While a message is unroutable, the one before it is not repeated and the one after it is held back.
@@ -284,12 +283,12 @@ func TestUnroutableMessageHoldsBackLaterOnes(t *testing.T) {
 	v := newVhost(t, quorum)
 	a, op := v.agent(t), v.Operation(3)
 	op.Messages[1] = `{"exchange":"orders","routing_key":"shipped","value":1}`
-	must(t, a.Check(t.Context(), op))
+	testkit.NoError(t, a.Check(t.Context(), op))
 	for range 50 {
-		must(t, refused(a.Attempt(t.Context(), op), "messages[1] (messages[0] is already stored)", `routes the key "shipped" to no queue`))
+		testkit.NoError(t, refused(a.Attempt(t.Context(), op), "messages[1] (messages[0] is already stored)", `routes the key "shipped" to no queue`))
 	}
 	v.bind(t, "shipped")
-	must(t, a.Attempt(t.Context(), op))
+	testkit.NoError(t, a.Attempt(t.Context(), op))
 	v.holdsOnce(t, op)
 }
 
@@ -300,10 +299,10 @@ func TestAllowUnroutableDiscardsAndCountsMessages(t *testing.T) {
 	settings.AllowUnroutable = true
 	a, op := publishtest.Start(t, settings), v.Operation(1)
 	unroutable := publishtest.NewOperation(`{"exchange":"orders","routing_key":"shipped","value":0}`, `{"routing_key":"absent","value":1}`)
-	must(t, a.Check(t.Context(), unroutable))
-	must(t, a.Attempt(t.Context(), unroutable))
-	must(t, a.Attempt(t.Context(), op))
-	must(t, refused(a.Attempt(t.Context(), publishtest.NewOperation(`{`+v.Missing+`,"value":0}`)), "no exchange"))
+	testkit.NoError(t, a.Check(t.Context(), unroutable))
+	testkit.NoError(t, a.Attempt(t.Context(), unroutable))
+	testkit.NoError(t, a.Attempt(t.Context(), op))
+	testkit.NoError(t, refused(a.Attempt(t.Context(), publishtest.NewOperation(`{`+v.Missing+`,"value":0}`)), "no exchange"))
 	if n := a.Metric(t, "assent_agent_rabbitmq_unroutable_discarded_total"); n != 2 {
 		t.Errorf("counted %v discarded messages, want 2", n)
 	}
@@ -315,8 +314,8 @@ func TestFullQueueDelaysDeliveryWithoutDuplicates(t *testing.T) {
 	v := newVhost(t, amqp.Table{"x-max-length": int32(2), "x-overflow": "reject-publish"})
 	a, op := v.agent(t), v.Operation(4)
 	for range 3 {
-		must(t, unavailable(a.Attempt(t.Context(), op), "messages[2] (messages[0] to [1] are already stored)", "it is full"))
-		must(t, a.Check(t.Context(), op))
+		testkit.NoError(t, unavailable(a.Attempt(t.Context(), op), "messages[2] (messages[0] to [1] are already stored)", "it is full"))
+		testkit.NoError(t, a.Check(t.Context(), op))
 	}
 	v.receive(t)
 	a.Deliver(t, op) // after the probe's backoff
@@ -359,12 +358,12 @@ func TestValidationPublishesNothing(t *testing.T) {
 	t.Parallel()
 	v := newVhost(t, nil)
 	ch := server.Channel(t, v.name)
-	must(t, ch.ExchangeDeclare("history", "x-recent-history", true, false, false, false, nil))
+	testkit.NoError(t, ch.ExchangeDeclare("history", "x-recent-history", true, false, false, false, nil))
 	v.To = `"exchange":"history"`
 	a, committed := v.agent(t), v.Operation(1)
-	must(t, a.Check(t.Context(), v.Operation(1)))
-	must(t, ch.QueueBind("billing", "", "history", false, nil))
-	must(t, a.Attempt(t.Context(), committed))
+	testkit.NoError(t, a.Check(t.Context(), v.Operation(1)))
+	testkit.NoError(t, ch.QueueBind("billing", "", "history", false, nil))
+	testkit.NoError(t, a.Attempt(t.Context(), committed))
 	v.holdsOnce(t, committed)
 }
 
@@ -374,7 +373,7 @@ func TestMessagePropertiesReachTheConsumer(t *testing.T) {
 	a := v.agent(t)
 	for _, expiration := range []string{`"1h"`, `3600000`, `"3600000"`} {
 		op := v.message(`"value":0,"priority":7,"correlation_id":"order-17","expiration":` + expiration)
-		must(t, errors.Join(a.Check(t.Context(), op), a.Attempt(t.Context(), op)))
+		testkit.NoError(t, errors.Join(a.Check(t.Context(), op), a.Attempt(t.Context(), op)))
 	}
 	var got []string
 	for _, m := range v.receive(t) {
@@ -391,9 +390,9 @@ func TestPropertiesForFrameworksReachTheConsumer(t *testing.T) {
 	a := v.agent(t)
 	for _, timestamp := range []string{`"2026-01-31T13:00:00.9+01:00"`, `1769860800000`, `1769860800`, `"1769860800"`} {
 		op := v.message(`"value":0,"type":"OrderPaid","content_encoding":"utf-8","reply_to":"replies","app_id":"shop","timestamp":` + timestamp)
-		must(t, errors.Join(a.Check(t.Context(), op), a.Attempt(t.Context(), op)))
+		testkit.NoError(t, errors.Join(a.Check(t.Context(), op), a.Attempt(t.Context(), op)))
 	}
-	must(t, a.Attempt(t.Context(), v.Operation(1)))
+	testkit.NoError(t, a.Attempt(t.Context(), v.Operation(1)))
 	var got []string
 	for _, m := range v.receive(t) {
 		got = append(got, strings.Join([]string{m.Type, m.ContentEncoding, m.ReplyTo, m.AppId, m.Timestamp.UTC().Format(time.DateTime)}, ","))
@@ -411,9 +410,9 @@ func TestMandatoryOverridesAllowUnroutable(t *testing.T) {
 		a := publishtest.Start(t, settings)
 		optional := publishtest.NewOperation(`{"routing_key":"absent","mandatory":false,"value":0}`)
 		mandatory := publishtest.NewOperation(`{"routing_key":"absent","mandatory":true,"value":0}`)
-		must(t, errors.Join(a.Check(t.Context(), optional), a.Attempt(t.Context(), optional)))
-		must(t, refused(a.Check(t.Context(), mandatory), "no queue"))
-		must(t, refused(a.Attempt(t.Context(), mandatory), "no queue"))
+		testkit.NoError(t, errors.Join(a.Check(t.Context(), optional), a.Attempt(t.Context(), optional)))
+		testkit.NoError(t, refused(a.Check(t.Context(), mandatory), "no queue"))
+		testkit.NoError(t, refused(a.Attempt(t.Context(), mandatory), "no queue"))
 	}
 }
 
@@ -423,7 +422,7 @@ func TestReplacedBrokerIsDetected(t *testing.T) {
 	proxy := proxytest.New(t, v.Address)
 	v.Address = proxy.Address
 	publishtest.Replaced(t, v.Queue, func() {
-		must(t, server.Channel(t, v.name).ExchangeDelete(idExchange, false, false))
+		testkit.NoError(t, server.Channel(t, v.name).ExchangeDelete(idExchange, false, false))
 		proxy.SetDown(true)
 		proxy.SetDown(false)
 	})

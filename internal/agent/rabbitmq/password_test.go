@@ -23,7 +23,7 @@ func TestNewConnectionsUseARotatedPassword(t *testing.T) {
 
 	server.Eval(t, `ok = rabbit_auth_backend_internal:change_password(<<%[1]q>>, <<"second">>, <<"test">>), `+
 		`rabbit_networking:close_all_user_connections(<<%[1]q>>, "rotated")`, v.name)
-	publishtest.Eventually(t, func() error { return publishtest.Unavailable(a.Check(t.Context(), v.Operation(1))) })
+	publishtest.Poller.Eventually(t, func() error { return publishtest.Unavailable(a.Check(t.Context(), v.Operation(1))) })
 	replace(dsn("second"))
 	a.Deliver(t, op)
 	v.holdsOnce(t, op)

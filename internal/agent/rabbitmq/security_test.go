@@ -10,6 +10,7 @@ import (
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/test/support/certtest"
 	"github.com/assent-tx/assent/internal/test/support/publishtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestDocumentedPermissionsSuffice(t *testing.T) {
@@ -23,14 +24,14 @@ func TestDocumentedPermissionsSuffice(t *testing.T) {
 	server.Permit(t, user, v.name, "^$", "^orders$", "^$")
 	server.Eval(t, `ok = rabbit_auth_backend_internal:set_topic_permissions(<<%q>>, <<%q>>, <<"orders">>, <<"^paid$">>, <<"">>, <<"test">>)`, user, v.name)
 	a, op := publishtest.Start(t, settings), v.Operation(1)
-	must(t, a.Check(t.Context(), op))
-	must(t, a.Attempt(t.Context(), op))
+	testkit.NoError(t, a.Check(t.Context(), op))
+	testkit.NoError(t, a.Attempt(t.Context(), op))
 	for _, to := range []string{`"exchange":"amq.fanout"`, `"routing_key":"billing"`} {
 		denied := publishtest.NewOperation(`{` + to + `,"value":0}`)
-		must(t, refused(a.Check(t.Context(), denied), "not_authorized", "refused for user"))
-		must(t, refused(a.Attempt(t.Context(), denied), "not_authorized", "refused for user"))
+		testkit.NoError(t, refused(a.Check(t.Context(), denied), "not_authorized", "refused for user"))
+		testkit.NoError(t, refused(a.Attempt(t.Context(), denied), "not_authorized", "refused for user"))
 	}
-	must(t, refused(a.Attempt(t.Context(), publishtest.NewOperation(`{"exchange":"orders","routing_key":"shipped","value":0}`)), "not_authorized", "topic"))
+	testkit.NoError(t, refused(a.Attempt(t.Context(), publishtest.NewOperation(`{"exchange":"orders","routing_key":"shipped","value":0}`)), "not_authorized", "topic"))
 	v.holdsOnce(t, op)
 
 	server.Permit(t, user, v.name, `^assent\.id`, `^(assent\.id|orders$)`, `^assent\.id`) // as in the guide
@@ -40,7 +41,7 @@ func TestDocumentedPermissionsSuffice(t *testing.T) {
 
 	// Publishing to a queue by its name needs no permission for the queue.
 	server.Permit(t, user, v.name, "^$", "^amq.default$", "^$")
-	must(t, publishtest.Start(t, settings).Check(t.Context(), publishtest.NewOperation(`{"routing_key":"billing","value":0}`)))
+	testkit.NoError(t, publishtest.Start(t, settings).Check(t.Context(), publishtest.NewOperation(`{"routing_key":"billing","value":0}`)))
 }
 
 func TestWrongPasswordPreventsStartup(t *testing.T) {
@@ -59,7 +60,7 @@ func TestTLSVerifiesServerAndPresentsClientCertificate(t *testing.T) {
 	server.AddUser(t, certtest.ClientName, "unused")
 	server.Permit(t, certtest.ClientName, v.name, "^$", ".*", "^$")
 	other, err := certtest.NewFiles(t.TempDir())
-	must(t, err)
+	testkit.NoError(t, err)
 	address := server.TLSAddress + "/" + v.name
 	query := url.Values{"auth_mechanism": {"external"}, "cacertfile": {files.CA}, "certfile": {files.ClientCert}, "keyfile": {files.ClientKey}}
 
@@ -70,7 +71,7 @@ func TestTLSVerifiesServerAndPresentsClientCertificate(t *testing.T) {
 		{DSN: "amqps://ignored:wrong@" + address + "?" + query.Encode()},
 	} {
 		ops = append(ops, v.Operation(1))
-		must(t, publishtest.Start(t, &Settings{Connection: c}).Attempt(t.Context(), ops[len(ops)-1]))
+		testkit.NoError(t, publishtest.Start(t, &Settings{Connection: c}).Attempt(t.Context(), ops[len(ops)-1]))
 	}
 	v.holdsOnce(t, ops...)
 

@@ -11,6 +11,7 @@ import (
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/publish"
 	"github.com/assent-tx/assent/internal/test/support/publishtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func dsn(text string) *Settings { return &Settings{Connection: agent.Connection{DSN: text}} }
@@ -86,5 +87,5 @@ func TestHeadersMustFitInAFrame(t *testing.T) {
 		t.Errorf("got %v, want a refusal", err)
 	}
 	_, err := encode(m, 8192)
-	must(t, err)
+	testkit.NoError(t, err)
 }

@@ -3,7 +3,6 @@
 package redis
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -23,6 +22,7 @@ import (
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/protocol/signature"
 	"github.com/assent-tx/assent/internal/test/support/redistest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/freeport"
 	"github.com/assent-tx/assent/participant"
 	"github.com/assent-tx/assent/rm/rmtest"
@@ -58,24 +58,6 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// logBuffer collects a log that several goroutines write.
-type logBuffer struct {
-	mu   sync.Mutex
-	text bytes.Buffer
-}
-
-func (l *logBuffer) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(p)
-}
-
-func (l *logBuffer) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.String()
-}
-
 // fixture is an open agent, with a client that accesses its data directly.
 type fixture struct {
 	*testing.T
@@ -84,7 +66,7 @@ type fixture struct {
 	db       *database
 	direct   *goredis.Client
 	registry *prometheus.Registry
-	log      *logBuffer
+	log      *testkit.LogBuffer
 	close    func()
 }
 
@@ -96,7 +78,7 @@ func settingsFor(s *Settings) *agent.Settings {
 func withDSN(dsn string) *Settings { return &Settings{Connection: agent.Connection{DSN: dsn}} }
 
 func tryOpen(t *testing.T, settings *agent.Settings) (*fixture, error) {
-	f := &fixture{T: t, settings: settings, registry: prometheus.NewRegistry(), log: &logBuffer{}}
+	f := &fixture{T: t, settings: settings, registry: prometheus.NewRegistry(), log: &testkit.LogBuffer{}}
 	var err error
 	if f.agent, err = agent.Open(t.Context(), settings, "http://shop/assent", f.registry, slog.New(slog.NewTextHandler(f.log, nil))); err != nil {
 		return nil, err
@@ -221,35 +203,6 @@ func (f *fixture) expect(script, want string) {
 func (f *fixture) expectNothingHeld() {
 	f.Helper()
 	f.expect("EXISTS assent:reserved assent:prepared", "0")
-}
-
-// metric returns the value of a counter or gauge that has the given label value, if any.
-func (f *fixture) metric(name, label string) float64 {
-	f.Helper()
-	families, err := f.registry.Gather()
-	if err != nil {
-		f.Fatal(err)
-	}
-	for _, family := range families {
-		for _, m := range family.GetMetric() {
-			labels := m.GetLabel()
-			if family.GetName() == "assent_agent_"+name && (label == "" || labels[len(labels)-1].GetValue() == label) {
-				return m.GetCounter().GetValue() + m.GetGauge().GetValue()
-			}
-		}
-	}
-	f.Fatalf("no metric %s %s", name, label)
-	return 0
-}
-
-// eventually waits until condition holds.
-func eventually(t *testing.T, what string, condition func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !condition(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting until %s", what)
-		}
-	}
 }
 
 // Each restart in the suite kills the server and replaces the agent.

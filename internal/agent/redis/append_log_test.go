@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/test/support/redistest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -30,7 +31,7 @@ func fillers() string {
 
 func (f *fixture) awaitRewrite(pending bool) {
 	f.Helper()
-	eventually(f.T, fmt.Sprint("a rewrite is pending: ", pending), func() bool {
+	testkit.Await(f.T, fmt.Sprint("a rewrite is pending: ", pending), func() bool {
 		_, is := parseInfo(f.do("INFO persistence")).rewrite()
 		return is == pending
 	})
@@ -83,7 +84,7 @@ func TestNothingIsAcknowledgedDuringTheFirstRewrite(t *testing.T) {
 			f.do("CONFIG SET appendonly yes")
 			expectRejection("first append-only file")
 			f.do("CLIENT KILL TYPE normal")
-			eventually(t, "a new connection is rejected", func() bool {
+			testkit.Await(t, "a new connection is rejected", func() bool {
 				_, err := f.db.Cluster(t.Context())
 				return errors.Is(err, errFirstRewrite)
 			})
@@ -92,7 +93,7 @@ func TestNothingIsAcknowledgedDuringTheFirstRewrite(t *testing.T) {
 			}
 
 			f.do("CONFIG SET appendonly no rdb-key-save-delay 0 auto-aof-rewrite-percentage 0; CONFIG SET appendonly yes")
-			eventually(t, "the commit is acknowledged", func() bool {
+			testkit.Await(t, "the commit is acknowledged", func() bool {
 				got, _ := f.deliver(t.Context(), held, participant.PhaseCommit)
 				return got == "committed"
 			})
@@ -209,7 +210,7 @@ func (f *fixture) play(step string, held *participant.Call) {
 		f.db.watchdog.CloseAll()
 		fallthrough
 	case "call":
-		eventually(f.T, "the agent serves", func() bool {
+		testkit.Await(f.T, "the agent serves", func() bool {
 			_, err := f.db.Status(f.Context(), held)
 			return err == nil
 		})

@@ -8,7 +8,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/assent-tx/assent/internal/test/support/metrictest"
 	"github.com/assent-tx/assent/internal/test/support/redistest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -152,7 +154,7 @@ func TestInvalidCommandsAndFailedChecksVoteNo(t *testing.T) {
 		counts[c.class]++
 	}
 	for class, want := range counts {
-		if got := f.metric("votes_total", "no_"+class); got != want {
+		if got := metrictest.Value(f, f.registry, "assent_agent_votes_total", `vote="no_`+class+`"`); got != want {
 			t.Errorf("%v votes of class %s, want %v", got, class, want)
 		}
 	}
@@ -191,8 +193,8 @@ func TestResultsAreEncodedAndLimitedInSize(t *testing.T) {
 			t.Errorf("%s: %d bytes of results", key, len(v.Results[0]))
 		}
 	}
-	if !strings.Contains(f.log.String(), "omitted") || f.metric("votes_total", "read_only") != 3 {
-		t.Errorf("%v read_only votes; log: %s", f.metric("votes_total", "read_only"), f.log)
+	if !strings.Contains(f.log.String(), "omitted") || metrictest.Value(f, f.registry, "assent_agent_votes_total", `vote="read_only"`) != 3 {
+		t.Errorf("%v read_only votes; log: %s", metrictest.Value(f, f.registry, "assent_agent_votes_total", `vote="read_only"`), f.log)
 	}
 }
 
@@ -224,7 +226,7 @@ func TestReservedKeysConflict(t *testing.T) {
 	f.commit(holder)
 	f.commit(f.prepare(`{"op":"add","key":"written","by":1},{"op":"set","key":"read","value":"1"}`))
 	f.expect("MGET written read", "[2 1]")
-	if yes, no := f.metric("votes_total", "yes"), f.metric("votes_total", "no_reserved"); yes != 2 || no != 6 {
+	if yes, no := metrictest.Value(f, f.registry, "assent_agent_votes_total", `vote="yes"`), metrictest.Value(f, f.registry, "assent_agent_votes_total", `vote="no_reserved"`); yes != 2 || no != 6 {
 		t.Errorf("%v yes, %v no", yes, no)
 	}
 }
@@ -264,7 +266,7 @@ func TestReservedKeysDoNotExpire(t *testing.T) {
 				c = attempt
 			}
 		}
-		eventually(t, "the witness expires", func() bool { return f.do("EXISTS witness") == "0" })
+		testkit.Await(t, "the witness expires", func() bool { return f.do("EXISTS witness") == "0" })
 		server.Kill() // the log still has the expiry, which has passed
 		if err := server.Restart(); err != nil {
 			t.Fatal(err)
@@ -333,7 +335,7 @@ func TestCommitMergesOrReportsWritesByOtherClients(t *testing.T) {
 			if o, err := f.db.Status(t.Context(), c); o != participant.OutcomeRolledBack {
 				t.Errorf("status: %s, %v", o, err)
 			}
-			if f.metric("failed_commits_total", "") != 1 || !strings.Contains(f.log.String(), c.Transaction) {
+			if metrictest.Value(f, f.registry, "assent_agent_failed_commits_total") != 1 || !strings.Contains(f.log.String(), c.Transaction) {
 				t.Errorf("the failed commit was not reported once; log: %s", f.log)
 			}
 		})

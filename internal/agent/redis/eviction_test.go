@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/assent-tx/assent/internal/test/support/metrictest"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -27,7 +28,7 @@ func TestCommitOfAnEvictedBranchFreesItsKeys(t *testing.T) {
 	f.expectNothingHeld()
 	f.expect("EXISTS from to", "0")
 	f.vote(c, "no")
-	if f.metric("failed_commits_total", "") != 1 || !strings.Contains(f.log.String(), "evicted") {
+	if metrictest.Value(f, f.registry, "assent_agent_failed_commits_total") != 1 || !strings.Contains(f.log.String(), "evicted") {
 		t.Errorf("the loss is not reported once: %s", f.log)
 	}
 }

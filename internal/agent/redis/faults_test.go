@@ -16,6 +16,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/test/support/proxytest"
 	"github.com/assent-tx/assent/internal/test/support/redistest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -81,7 +82,7 @@ func TestInterruptedStepsTakeEffectOnce(t *testing.T) {
 					}
 				}
 				var status participant.Outcome
-				eventually(t, "the agent reconnects", func() bool {
+				testkit.Await(t, "the agent reconnects", func() bool {
 					var err error
 					status, err = f.db.Status(t.Context(), c)
 					return err == nil
@@ -115,7 +116,7 @@ func TestTransfersSurviveServerCrashes(t *testing.T) {
 	defer workers.Wait()
 	defer stop.Store(true)
 	deliver := func(c *participant.Call, phase participant.Phase) (response string) {
-		eventually(t, "the call has a response", func() bool {
+		testkit.Await(t, "the call has a response", func() bool {
 			var err error
 			response, err = agents[turn.Add(1)%2].deliver(t.Context(), c, phase)
 			return err == nil
@@ -141,7 +142,7 @@ func TestTransfersSurviveServerCrashes(t *testing.T) {
 	}
 	for range 4 {
 		goal := committed.Load() + 20
-		eventually(t, "more transfers commit", func() bool { return committed.Load() >= goal })
+		testkit.Await(t, "more transfers commit", func() bool { return committed.Load() >= goal })
 		server.Kill()
 		if err := server.Restart(); err != nil {
 			t.Fatal(err)
@@ -285,7 +286,7 @@ func TestSettingsAreCheckedOnEveryConnection(t *testing.T) {
 	f := openOn(t, redistest.Start(t, redistest.Options{}))
 	c := f.prepare(transfer)
 	f.do("CONFIG SET appendfsync everysec; CLIENT KILL TYPE normal")
-	eventually(t, "the agent reconnects", func() bool {
+	testkit.Await(t, "the agent reconnects", func() bool {
 		_, err := f.db.Status(t.Context(), c)
 		return err != nil && strings.Contains(err.Error(), "appendfsync everysec")
 	})

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/test/support/redistest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -24,7 +25,7 @@ func TestOutageIsReportedWithItsCause(t *testing.T) {
 	}
 	expect := func(cause string) {
 		t.Helper()
-		eventually(t, cause, func() bool { // the first calls may find the pool's broken connections
+		testkit.Await(t, cause, func() bool { // the first calls may find the pool's broken connections
 			_, err := f.db.Status(t.Context(), c)
 			return names(cause)(err)
 		})

@@ -14,6 +14,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/test/support/proxytest"
 	"github.com/assent-tx/assent/internal/test/support/redistest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -52,7 +53,7 @@ func TestWaitingCallsShareAPipeline(t *testing.T) {
 	counting.Store(true)
 	for i := range pipelineSenders {
 		expect(add(i), participant.PhasePrepare, "yes", nil)
-		eventually(t, "a sender is busy", func() bool { return writes.Load() == int64(i+1) })
+		testkit.Await(t, "a sender is busy", func() bool { return writes.Load() == int64(i+1) })
 	}
 	const accepted = 10
 	for i := range accepted {
@@ -69,7 +70,7 @@ func TestWaitingCallsShareAPipeline(t *testing.T) {
 		_, err := f.db.Prepare(ctx, abandoned)
 		failure <- err
 	})
-	eventually(t, "the calls are waiting", func() bool { return len(f.db.pipeline.waiting) == accepted+4 })
+	testkit.Await(t, "the calls are waiting", func() bool { return len(f.db.pipeline.waiting) == accepted+4 })
 	abandon()
 	if err := <-failure; !errors.Is(err, context.Canceled) {
 		t.Errorf("the abandoned call returned %v, want %v", err, context.Canceled)

@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/test/support/metrictest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -84,7 +86,7 @@ func TestForgottenRecordsAreDeleted(t *testing.T) {
 		f.vote(c, "yes")
 	}
 	raise()
-	eventually(t, "the forgotten records are deleted", func() bool { return records() == 4 })
+	testkit.Await(t, "the forgotten records are deleted", func() bool { return records() == 4 })
 	f.expect("EXISTS assent:branch:"+branchID(ended.Transaction, 1), "0")
 
 	// A process that has never seen the watermark reads it from the server.
@@ -96,7 +98,7 @@ func TestForgottenRecordsAreDeleted(t *testing.T) {
 	f.expect("GET n", "4")
 	second.commit(held)
 	raise()
-	eventually(t, "the branch that ended late is deleted", func() bool { return records() == 3 })
+	testkit.Await(t, "the branch that ended late is deleted", func() bool { return records() == 3 })
 }
 
 func TestCallsForOtherDataAreRejected(t *testing.T) {
@@ -158,7 +160,7 @@ func TestSweepRollsBackOrphans(t *testing.T) {
 	}
 	f.expect("HKEYS assent:reserved; ZCARD assent:ended:1:0:shop", "[active]; 1")
 	f.vote(orphan, "no")
-	if f.metric("orphans_total", "") != 1 || f.metric("prepared", "") != 2 || f.metric("connections_open", "") != 1 {
+	if metrictest.Value(f, f.registry, "assent_agent_orphans_total") != 1 || metrictest.Value(f, f.registry, "assent_agent_prepared") != 2 || metrictest.Value(f, f.registry, "assent_agent_connections_open") != 1 {
 		t.Error("the metrics do not show one orphan of two prepared branches, on one connection")
 	}
 }

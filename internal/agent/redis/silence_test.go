@@ -12,6 +12,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/test/support/proxytest"
 	"github.com/assent-tx/assent/internal/test/support/redistest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -95,7 +96,7 @@ func TestQueuedCallsFailWithThePipelinesToASilentServer(t *testing.T) {
 				t.Errorf("call %d: %v, want the server reported as unavailable", n, err)
 			}
 		})
-		eventually(t, "the call is sent or queued", func() bool {
+		testkit.Await(t, "the call is sent or queued", func() bool {
 			return silent.Load() > n || n == pipelineSenders && len(f.db.pipeline.waiting) == 1
 		})
 	}

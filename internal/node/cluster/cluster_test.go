@@ -27,6 +27,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/freeport"
 )
 
@@ -193,18 +194,16 @@ func (w *world) awaitAllReady() {
 
 func (w *world) await(what string, ok func() bool) {
 	w.t.Helper()
-	for deadline := time.Now().Add(30 * time.Second); !ok(); {
-		if time.Now().After(deadline) {
-			for _, m := range w.members {
-				if m.Node != nil {
-					v, err := m.Cluster(context.Background())
-					w.t.Logf("%s: %+v, %+v, %v", m.name, m.Health(), v, err)
-				}
-			}
-			w.t.Fatal("timed out waiting for: ", what)
-		}
-		time.Sleep(5 * time.Millisecond)
+	if testkit.Poll(ok) {
+		return
 	}
+	for _, m := range w.members {
+		if m.Node != nil {
+			v, err := m.Cluster(context.Background())
+			w.t.Logf("%s: %+v, %+v, %v", m.name, m.Health(), v, err)
+		}
+	}
+	w.t.Fatal("timed out waiting for: ", what)
 }
 
 // leader returns a shard's leader, as reported by a running member.

@@ -16,6 +16,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/metrictest"
 )
 
 // comparingWorld has three nodes that compare their states all the time.
@@ -68,7 +69,7 @@ func (w *world) awaitSetAside(faulty *machine, peers ...*machine) {
 	for _, m := range peers {
 		w.await(m.name+" reports the divergence", func() bool {
 			vitals, err := m.Vitals(canceled)
-			return err == nil && slices.ContainsFunc(vitals, isKnown) && m.gauge("assent_member_diverged") == 1
+			return err == nil && slices.ContainsFunc(vitals, isKnown) && metrictest.ValueOrZero(m.t, m.registry, "assent_member_diverged") == 1
 		})
 	}
 }
@@ -102,14 +103,14 @@ func TestReplicaThatIsSetAsideVotesButNeverLeads(t *testing.T) {
 
 	faulty.stop()
 	third.stop()
-	if w.restart(at); !at.vitalsOf(faulty).Diverged || at.gauge("assent_member_diverged") != 1 {
+	if w.restart(at); !at.vitalsOf(faulty).Diverged || metrictest.ValueOrZero(t, at.registry, "assent_member_diverged") != 1 {
 		t.Errorf("after a restart: %q", at.DivergedNodes())
 	}
 	w.restart(third)
 	if _, err := repeated(t, func(ctx context.Context) (wire.Cluster, error) { return at.RemoveMember(ctx, faulty.name) }); err != nil {
 		t.Fatal(err)
 	}
-	w.await("the removal clears the gauge", func() bool { return at.gauge("assent_member_diverged") == 0 })
+	w.await("the removal clears the gauge", func() bool { return metrictest.ValueOrZero(t, at.registry, "assent_member_diverged") == 0 })
 }
 
 func TestNodeWithADivergedRegistryLeadsNoShard(t *testing.T) {
@@ -166,7 +167,9 @@ func TestDisagreementWithoutAMajorityStopsNothing(t *testing.T) {
 	w, at, faulty, third := comparingWorld(t, 1)
 	third.stop()
 	w.diverge(at, faulty)
-	disputed := func() bool { return at.gauge("assent_shards_disputed")+faulty.gauge("assent_shards_disputed") > 0 }
+	disputed := func() bool {
+		return metrictest.ValueOrZero(t, at.registry, "assent_shards_disputed")+metrictest.ValueOrZero(t, faulty.registry, "assent_shards_disputed") > 0
+	}
 	w.await("the leader reports the disagreement", disputed)
 	w.submit(at, transfer(driver.NewID().String(), 1, 2, 1))
 	if at.Driver.Comparison(0).SetAside || faulty.Driver.Comparison(0).SetAside {

@@ -12,6 +12,7 @@ import (
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/test/support/metrictest"
 )
 
 // failoverElectionMs keeps the election timeout from preempting an early election on a slow machine.
@@ -20,18 +21,7 @@ const failoverElectionMs = 3000
 // failoverChecks returns how many of a node's checks of a leader had the given result.
 func (m *machine) failoverChecks(result string) (n int) {
 	m.t.Helper()
-	families, err := m.registry.Gather()
-	if err != nil {
-		m.t.Fatal(err)
-	}
-	for _, f := range families {
-		for _, s := range f.GetMetric() {
-			if f.GetName() == "assent_failover_checks_total" && s.GetLabel()[0].GetValue() == result {
-				n += int(s.GetCounter().GetValue())
-			}
-		}
-	}
-	return n
+	return int(metrictest.Value(m.t, m.registry, "assent_failover_checks_total", `result="`+result+`"`))
 }
 
 func (w *world) earlyElections() (n int) {

@@ -22,6 +22,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/findings"
 	"github.com/assent-tx/assent/internal/node/replog"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/metrictest"
 )
 
 // firewalled is a cluster whose nodes can be cut off from single services.
@@ -229,7 +230,9 @@ func TestLeaderCutOffFromAServiceHandsOverUntilItHeals(t *testing.T) {
 			f.send(f.led(cutOff[0])[0], "mail")
 			f.awaitDelivery("mail")
 			for _, m := range cutOff {
-				f.await(m.name+" leads nothing", func() bool { return len(f.led(m)) == 0 && m.gauge("assent_node_impaired") == 1 })
+				f.await(m.name+" leads nothing", func() bool {
+					return len(f.led(m)) == 0 && metrictest.ValueOrZero(t, m.registry, "assent_node_impaired") == 1
+				})
 			}
 			f.awaitImpaired(cutOff...)
 			f.expectTerms(f.terms(), 300)

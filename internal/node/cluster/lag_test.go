@@ -13,6 +13,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/node/findings"
+	"github.com/assent-tx/assent/internal/test/support/metrictest"
 )
 
 func TestVoterWithAStalledDiskIsReportedUntilItCatchesUp(t *testing.T) {
@@ -47,7 +48,11 @@ func TestVoterWithAStalledDiskIsReportedUntilItCatchesUp(t *testing.T) {
 	resume := sync.OnceFunc(stalls[slow].Unlock)
 	defer resume()
 	w.serve(leader, "a")
-	w.await("the finding and the metric", func() bool { return reported() && leader.gauge("assent_voter_lag_seconds") > 0 })
+	w.await("the finding and the metric", func() bool {
+		return reported() && metrictest.ValueOrZero(t, leader.registry, "assent_voter_lag_seconds") > 0
+	})
 	resume()
-	w.await("both clear", func() bool { return !reported() && leader.gauge("assent_voter_lag_seconds") == 0 })
+	w.await("both clear", func() bool {
+		return !reported() && metrictest.ValueOrZero(t, leader.registry, "assent_voter_lag_seconds") == 0
+	})
 }

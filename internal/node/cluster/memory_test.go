@@ -17,6 +17,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/metrictest"
 )
 
 // receivers registers services with the action "send", and returns the number of calls that they get.
@@ -70,7 +71,7 @@ func TestLeadersKeepTheMemoryBudgetOfAFollowerThatIsDown(t *testing.T) {
 	w.await("a healthy service is accepted", func() bool { return send(1, "healthy", 0) == nil })
 
 	w.restart(small)
-	w.await("the small node reports the backlog", func() bool { return small.gauge("assent_memory_used_bytes") > budget/2 })
+	w.await("the small node reports the backlog", func() bool { return metrictest.ValueOrZero(t, small.registry, "assent_memory_used_bytes") > budget/2 })
 	if got := small.vitalsOf(small).Memory; got.Budget != budget || got.Use.Outbox > budget {
 		t.Errorf("after catching up: %+v", got)
 	}

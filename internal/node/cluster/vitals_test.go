@@ -12,6 +12,7 @@ import (
 	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/node/expiry"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/metrictest"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
 )
 
@@ -23,22 +24,6 @@ func (m *machine) vitalsOf(other *machine) wire.Vitals {
 		m.t.Fatalf("%s of %s: %+v, %v", m.name, other.name, list, err)
 	}
 	return list[i]
-}
-
-// gauge is the sum of a metric's series.
-func (m *machine) gauge(name string) (sum float64) {
-	families, err := m.registry.Gather()
-	if err != nil {
-		m.t.Fatal(err)
-	}
-	for _, f := range families {
-		for _, series := range f.GetMetric() {
-			if f.GetName() == name {
-				sum += series.GetGauge().GetValue()
-			}
-		}
-	}
-	return sum
 }
 
 func (w *world) restart(m *machine) {
@@ -68,12 +53,12 @@ func TestVitalsIncludeOlderAndUnresponsiveMembers(t *testing.T) {
 		v := at.vitalsOf(old)
 		return !v.Answered && v.DiskLow && len(v.Shards) == 2 && v.Shards[0].Applied > 0
 	})
-	if open.gauge("assent_unprotected") != 1 {
+	if metrictest.ValueOrZero(t, open.registry, "assent_unprotected") != 1 {
 		t.Error("assent_unprotected is not 1 on an unprotected node")
 	}
 	open.stop()
 	old.stop()
-	w.await("no shard has a leader", func() bool { return at.gauge("assent_shards_without_leader") == 2 })
+	w.await("no shard has a leader", func() bool { return metrictest.ValueOrZero(t, at.registry, "assent_shards_without_leader") == 2 })
 	if v := at.vitalsOf(open); v.Answered || v.Heard.IsZero() || v.Diverged || v.Shards[0].Leading || v.Shards[1].Leading || !at.vitalsOf(at).Answered {
 		t.Errorf("vitals = %+v, want those of a member that has stopped responding", v)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/test/support/grpctest"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestChangeOfAddressMovesEveryURL(t *testing.T) {
@@ -25,7 +26,7 @@ func TestChangeOfAddressMovesEveryURL(t *testing.T) {
 		*u = old.URL + "/call?v=1"
 	}
 	_, err := w.PutService(t.Context(), spec)
-	must(t, err)
+	testkit.NoError(t, err)
 	r := w.request("address?service=bank", url.Values{"reason": {"moved"}, old.URL: {moved.URL}})
 	s, err := w.Service(t.Context(), "bank")
 	if err != nil || r.status != http.StatusSeeOther || !s.RequireOutcome {
@@ -43,10 +44,10 @@ func TestChangeOfAddressMovesGRPCActions(t *testing.T) {
 	w := newWorld(t, 1)
 	old, moved := "grpc://"+porttest.Address(t), "grpc://"+porttest.Address(t)
 	_, err := w.PutService(t.Context(), wire.ServiceSpec{Name: "pay", Actions: []wire.Action{grpctest.Charge(old)}})
-	must(t, err)
+	testkit.NoError(t, err)
 	r := w.request("address?service=pay", url.Values{"reason": {"moved"}, old: {moved}})
 	s, err := w.Service(t.Context(), "pay")
-	must(t, err)
+	testkit.NoError(t, err)
 	if got, want := s.Actions[0], grpctest.Charge(moved); got.DoURL != want.DoURL || got.UndoURL != want.UndoURL || got.UndoRequest != want.UndoRequest {
 		t.Errorf("got %+v after status %d", got, r.status)
 	}

@@ -17,6 +17,8 @@ import (
 	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/chromedp"
 	"go.uber.org/goleak"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 var pictures = flag.String("pictures", "", "directory that gets screenshots of each page that is inspected")
@@ -74,7 +76,7 @@ var installModules = sync.OnceValue(func() error {
 // nodeModule returns the path of a file below node_modules.
 func nodeModule(t *testing.T, file string) string {
 	t.Helper()
-	must(t, installModules())
+	testkit.NoError(t, installModules())
 	return filepath.Join("testdata", "node_modules", file)
 }
 
@@ -110,7 +112,7 @@ func newTab(t *testing.T) *tab {
 	})
 	t.Cleanup(func() { stop(); listening.Wait() })
 	_, err = chromedp.Call(ctx, emulation.SetFocusEmulationEnabled, emulation.SetFocusEmulationEnabledParams{Enabled: true})
-	must(t, err)
+	testkit.NoError(t, err)
 	b.screen(desktop, "light")
 	return b
 }
@@ -138,7 +140,7 @@ func run[T any](b *tab, action chromedp.Action[T]) T {
 	ctx, cancel := context.WithTimeout(b.ctx, patience)
 	defer cancel()
 	result, err := chromedp.Run(ctx, action)
-	must(b.t, err)
+	testkit.NoError(b.t, err)
 	return result
 }
 
@@ -213,7 +215,7 @@ func (b *tab) fill(name, value string) {
 func (b *tab) withoutScript() {
 	b.t.Helper()
 	_, err := chromedp.Call(b.ctx, emulation.SetScriptExecutionDisabled, emulation.SetScriptExecutionDisabledParams{Value: true})
-	must(b.t, err)
+	testkit.NoError(b.t, err)
 }
 
 // Widths of screens.
@@ -230,7 +232,7 @@ func (b *tab) screen(width int64, scheme string) {
 		{Name: "prefers-color-scheme", Value: scheme},
 		{Name: "prefers-reduced-motion", Value: "reduce"}, // or contrast is measured halfway between the schemes
 	}})
-	must(b.t, err)
+	testkit.NoError(b.t, err)
 }
 
 // inspect checks what holds for every page: axe finds nothing on a light desktop and a dark
@@ -238,7 +240,7 @@ func (b *tab) screen(width int64, scheme string) {
 func (b *tab) inspect(name string) {
 	b.t.Helper()
 	axe, err := os.ReadFile(nodeModule(b.t, "axe-core/axe.min.js"))
-	must(b.t, err)
+	testkit.NoError(b.t, err)
 	eval[bool](b, "%s;true", axe)
 	if eval[bool](b, `!!document.querySelector("[data-hostile]")`) {
 		b.t.Errorf("%s: a text has become markup", name)
@@ -260,8 +262,8 @@ func (b *tab) inspect(name string) {
 			b.t.Errorf("%s: %s", view, fault)
 		}
 		if *pictures != "" {
-			must(b.t, os.MkdirAll(*pictures, 0o755))
-			must(b.t, os.WriteFile(filepath.Join(*pictures, view+".png"), run(b, chromedp.FullScreenshot(100)), 0o644))
+			testkit.NoError(b.t, os.MkdirAll(*pictures, 0o755))
+			testkit.NoError(b.t, os.WriteFile(filepath.Join(*pictures, view+".png"), run(b, chromedp.FullScreenshot(100)), 0o644))
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // message is an action that follows the commit.
@@ -24,9 +25,9 @@ func TestNoFormAbortsACheckedTransactionSilently(t *testing.T) {
 	shop.answer("do", 503, "")
 	shop.answer("prepare", 503, "")
 	checked, err := w.Begin(t.Context(), wire.Beginning{IdleTimeout: 200 * time.Millisecond, Check: &wire.Check{Service: "shop", Action: "book", Payload: []byte(`1`)}})
-	must(t, err)
+	testkit.NoError(t, err)
 	_, err = w.Enlist(t.Context(), checked.ID, wire.Step{Number: 1, Operations: []wire.StepOperation{{Operation: message("mail")}}})
-	must(t, err)
+	testkit.NoError(t, err)
 	w.awaitFailures(checked.ID)
 	if r := w.request("settle?service=shop", nil); !strings.Contains(r.body, "1 transaction with a check stays open") || strings.Contains(r.body, "<form") {
 		t.Errorf("the form offers to settle: %s", r.body)

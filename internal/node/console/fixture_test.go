@@ -27,7 +27,9 @@ import (
 	"github.com/assent-tx/assent/internal/node/history"
 	"github.com/assent-tx/assent/internal/node/replog"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/nodetest"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/freeport"
 )
 
@@ -36,22 +38,6 @@ const hostile = `'"><img data-hostile src=x onerror=alert(1)>{{.}}&amp;`
 
 // longName is as long as a service's name may be.
 const longName = "invoicing-and-tax-reporting-emea-central-legacy-gateway.v2-prod"
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-func eventually(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	for end := time.Now().Add(patience); !holds(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("never true: %s", what)
-		}
-	}
-}
 
 // world is a real cluster in the test's process. Make it before the tabs that look at it.
 type world struct {
@@ -89,18 +75,18 @@ func newWorldOf(t *testing.T, shards shard.Config, nodes int, roles ...string) *
 	if len(roles) > 0 {
 		file := filepath.Join(t.TempDir(), "identities.yaml")
 		w.sso = jwttest.Start(t)
-		must(t, os.WriteFile(file, fmt.Appendf(nil, "issuers:\n  - {issuer: %q, name: sso, ca: %q, audience: assent, rules: [{claim: groups, value: ops, roles: [operate]}]}\n", w.sso.URL, w.sso.CA), 0o600))
+		testkit.NoError(t, os.WriteFile(file, fmt.Appendf(nil, "issuers:\n  - {issuer: %q, name: sso, ca: %q, audience: assent, rules: [{claim: groups, value: ops, roles: [operate]}]}\n", w.sso.URL, w.sso.CA), 0o600))
 		for _, role := range roles {
 			token, hash := login.NewToken()
-			must(t, login.AddToken(file, role, []string{role}, hash))
+			testkit.NoError(t, login.AddToken(file, role, []string{role}, hash))
 			w.tokens[role] = token
 		}
 		cfg.API.Logins.Identities, err = login.Open(file, slog.New(slog.DiscardHandler))
-		must(t, err)
+		testkit.NoError(t, err)
 	}
 	for i := 1; nodes > 1 && i <= nodes; i++ {
 		cfg.Founders[fmt.Sprint("n", i)], err = freeport.Address()
-		must(t, err)
+		testkit.NoError(t, err)
 	}
 	var opening errgroup.Group
 	for i := range nodes {
@@ -112,29 +98,27 @@ func newWorldOf(t *testing.T, shards shard.Config, nodes int, roles ...string) *
 		m := w.addNode(cfg)
 		opening.Go(func() error { return m.Open(t.Context()) })
 	}
-	must(t, opening.Wait())
+	testkit.NoError(t, opening.Wait())
 	w.config = cfg
 	w.awaitReady()
 	return w
 }
 
 func (w *world) addNode(cfg node.Config) *node.Node {
-	m, err := node.New(w.t.Context(), cfg)
-	must(w.t, err)
-	w.t.Cleanup(func() { must(w.t, m.Close()) })
+	m := nodetest.New(w.t, cfg)
 	w.nodes = append(w.nodes, m)
 	return m
 }
 
 func (w *world) awaitReady() {
 	w.Node, w.console = w.nodes[0], w.nodes[0].URL()+"/console/"
-	eventually(w.t, "the cluster is ready", func() bool { return w.Health().Ready })
+	testkit.Await(w.t, "the cluster is ready", func() bool { return w.Health().Ready })
 }
 
 // behindPrefix returns the console's URL at a proxy that serves the node below a path, and nothing else.
 func (w *world) behindPrefix() string {
 	target, err := url.Parse(w.URL())
-	must(w.t, err)
+	testkit.NoError(w.t, err)
 	proxy := httptest.NewServer(http.StripPrefix("/tools/assent", httputil.NewSingleHostReverseProxy(target)))
 	w.t.Cleanup(proxy.Close)
 	return proxy.URL + "/tools/assent/console/"
@@ -165,7 +149,7 @@ func (w *world) service(name string) *service {
 		Name: name, PrepareURL: s.URL + "/prepare", CommitURL: s.URL + "/commit", RollbackURL: s.URL + "/rollback",
 		Actions: []wire.Action{{Name: "book", DoURL: s.URL + "/do", UndoURL: s.URL + "/undo"}},
 	})
-	must(w.t, err)
+	testkit.NoError(w.t, err)
 	return s
 }
 
@@ -188,14 +172,14 @@ func op(service, key string) wire.Operation {
 func (w *world) submit(state string, ops ...wire.Operation) string {
 	w.t.Helper()
 	tx, err := w.Submit(w.t.Context(), wire.Submission{Operations: ops, Wait: wire.WaitNone, Timeout: wire.MaxTimeout})
-	must(w.t, err)
+	testkit.NoError(w.t, err)
 	w.reach(tx.ID, wire.TxnState(state))
 	return tx.ID
 }
 
 func (w *world) reach(id string, state wire.TxnState) {
 	w.t.Helper()
-	eventually(w.t, id+" is "+string(state), func() bool {
+	testkit.Await(w.t, id+" is "+string(state), func() bool {
 		tx, err := w.Transaction(w.t.Context(), id)
 		return err == nil && (tx.State == state || tx.Hazard && state == "hazard")
 	})

@@ -10,6 +10,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // tabTo presses Tab until the focus is on the control with this text or label.
@@ -50,7 +51,7 @@ func (b *tab) confirm(reason string) {
 func (w *world) wantAudit(action, by, reason string) {
 	w.t.Helper()
 	page, err := w.Audit(w.t.Context(), wire.AuditQuery{})
-	must(w.t, err)
+	testkit.NoError(w.t, err)
 	if !slices.ContainsFunc(page.Entries, func(e wire.AuditEntry) bool { return e.Action == action && e.By == by && e.Reason == reason }) {
 		w.t.Errorf("no %s by %q for %q in %+v", action, by, reason, page.Entries)
 	}
@@ -60,7 +61,7 @@ func (w *world) wantAudit(action, by, reason string) {
 func (w *world) awaitFailures(ids ...string) {
 	w.t.Helper()
 	for _, id := range ids {
-		eventually(w.t, "a call fails", func() bool {
+		testkit.Await(w.t, "a call fails", func() bool {
 			tx, _ := w.Transaction(w.t.Context(), id)
 			return slices.ContainsFunc(tx.Branches, func(b wire.Branch) bool { return b.LastError != "" })
 		})
@@ -74,12 +75,12 @@ func (w *world) owingBank(keys ...string) (bank *service, ids []string) {
 	w.service("bank-a")
 	bank = w.service("bank-b")
 	s, err := w.Service(w.t.Context(), "bank-b")
-	must(w.t, err)
+	testkit.NoError(w.t, err)
 	_, err = w.DeleteService(w.t.Context(), "bank-b")
-	must(w.t, err)
+	testkit.NoError(w.t, err)
 	s.Capabilities = []string{"one_phase", "tombstone"}
 	_, err = w.PutService(w.t.Context(), s.ServiceSpec)
-	must(w.t, err)
+	testkit.NoError(w.t, err)
 	bank.answer("commit", 503, "secret-answer "+hostile)
 	for _, key := range keys {
 		ids = append(ids, w.submit("committing", op("bank-a", key), op("bank-b", key)))
@@ -118,7 +119,7 @@ func TestKeysOfALostServiceAreFreedFromTheFirstPage(t *testing.T) {
 	}
 	w.reach(preparing, "aborted")
 	w.reach(waiting, "aborted")
-	eventually(t, "no key is held", func() bool {
+	testkit.Await(t, "no key is held", func() bool {
 		page, err := w.Locks(t.Context(), wire.LockQuery{})
 		return err == nil && len(page.Locks) == 0
 	})
@@ -143,16 +144,16 @@ func TestSettleReportsFailuresAndMatchesPreview(t *testing.T) {
 	bank.answer("undo", 503, "")
 	w.service("full").answer("prepare", 503, "")
 	booked := w.submit("preparing", wire.Operation{Service: "bank-b", Action: "book", Payload: []byte(`{}`), After: []uint32{}}, op("full", "k"))
-	eventually(t, "it is booked", func() bool {
+	testkit.Await(t, "it is booked", func() bool {
 		tx, err := w.Transaction(t.Context(), booked)
 		return err == nil && slices.ContainsFunc(tx.Branches, func(b wire.Branch) bool { return b.State == "done" })
 	})
 	_, err := w.Rollback(t.Context(), booked)
-	must(t, err)
+	testkit.NoError(t, err)
 	bank.answer("prepare", 503, "")
 	bank.answer("rollback", 503, "")
 	alone, err := w.Submit(t.Context(), wire.Submission{Operations: []wire.Operation{op("bank-b", "c")}, Wait: wire.WaitNone, Timeout: wire.MaxTimeout})
-	must(t, err)
+	testkit.NoError(t, err)
 	if r := w.request("settle?branch=1&id="+alone.ID, nil); !strings.Contains(r.body, "Your answer becomes the decision") {
 		t.Errorf("the form for a transaction in one phase: %+v", r)
 	}
@@ -162,7 +163,7 @@ func TestSettleReportsFailuresAndMatchesPreview(t *testing.T) {
 	b.open(w.console + "settle?service=bank-b")
 	later := w.submit("preparing", op("bank-a", "d"), op("bank-b", "d"))
 	_, err = w.Settle(t.Context(), ids[0], "2", wire.Settlement{Outcome: "committed", Reason: "somebody else"})
-	must(t, err)
+	testkit.NoError(t, err)
 	b.click("No, or its data is lost")
 	b.click("as lost")
 	b.click("They are undone")
@@ -231,7 +232,7 @@ func TestResolveRunsOrDropsHeldActions(t *testing.T) {
 		b.use("Resolve…")
 		b.click(choice)
 		b.confirm("ok")
-		eventually(t, "the action is "+string(state), func() bool {
+		testkit.Await(t, "the action is "+string(state), func() bool {
 			tx, err := w.Transaction(t.Context(), id)
 			return err == nil && !tx.Hazard && tx.Branches[1].State == state
 		})
@@ -244,7 +245,7 @@ func TestFormsTransferLeadershipDrainAndUndrain(t *testing.T) {
 	w.service("bank-a")
 	b := newTab(t)
 	b.tolerate("status of 400", "status of 503")
-	eventually(t, "the lead is moved", func() bool { // the target may not have caught up yet
+	testkit.Await(t, "the lead is moved", func() bool { // the target may not have caught up yet
 		b.open(w.console + "transfer?shard=1")
 		if b.text("legend") == "" {
 			return false
@@ -259,7 +260,7 @@ func TestFormsTransferLeadershipDrainAndUndrain(t *testing.T) {
 	b.open(w.console + "drain?node=n2")
 	b.confirm("kernel")
 	w.wantAudit("drain", "", "kernel")
-	eventually(t, "n2 is drained", func() bool {
+	testkit.Await(t, "n2 is drained", func() bool {
 		c, _ := w.Cluster(t.Context())
 		return slices.ContainsFunc(c.Members, func(m wire.Member) bool { return m.Name == "n2" && m.Draining })
 	})
@@ -290,7 +291,7 @@ func TestNewWorkForALostServiceIsStoppedBeforeSettling(t *testing.T) {
 
 	b.open(w.console + "remove?service=bank-a&back=settle%3Fservice%3Dbank-a")
 	b.confirm("retired")
-	eventually(t, "bank-a is removed", func() bool {
+	testkit.Await(t, "bank-a is removed", func() bool {
 		_, err := w.Service(t.Context(), "bank-a")
 		return err != nil
 	})
@@ -302,7 +303,7 @@ func TestNewLeaderDoesNotReportALostServiceAsResponding(t *testing.T) {
 	bank, _ := w.owingBank("a")
 	bank.answers.Store("/commit", func(http.ResponseWriter) { <-t.Context().Done() })
 	next := 0
-	eventually(t, "a leader knows of no failed call", func() bool {
+	testkit.Await(t, "a leader knows of no failed call", func() bool {
 		next++
 		for shard := range uint32(len(w.nodes)) {
 			_, _ = w.TransferShard(t.Context(), shard, []string{"n1", "n2"}[next%2]) // the next round retries

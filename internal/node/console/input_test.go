@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestLoginAcceptsPastedTokenForms(t *testing.T) {
@@ -80,7 +81,7 @@ func TestPastedIDsAndFiltersAreNormalized(t *testing.T) {
 
 	twin := id[:24] + "0000" + id[28:]
 	_, err := w.Begin(t.Context(), wire.Beginning{ID: twin})
-	must(t, err)
+	testkit.NoError(t, err)
 	for short, want := range map[string]string{id[28:]: twin, "00000000": "No transaction with an id that ends in 00000000", "order 7": "is not a valid transaction id"} {
 		if r := w.follow("transaction?id=" + url.QueryEscape(short)); strings.Contains(r.body, `class="id-full"`) || !strings.Contains(r.body, want) {
 			t.Errorf("%q: want %q: %+v", short, want, r)
@@ -108,9 +109,9 @@ func TestPagesEscapeControlCharacters(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
 	tx, err := w.Begin(t.Context(), wire.Beginning{})
-	must(t, err)
+	testkit.NoError(t, err)
 	_, err = w.Rollback(wire.WithCaller(t.Context(), wire.Caller{Name: "eve\u009b", Others: true, Reason: "ticket \u202e1174"}), tx.ID)
-	must(t, err)
+	testkit.NoError(t, err)
 	if page := w.request("audit", nil).body; strings.ContainsAny(page, "\u009b\u202e") || !strings.Contains(page, `ticket \u202e1174`) {
 		t.Errorf("the audit page:\n%s", page)
 	}

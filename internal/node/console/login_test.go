@@ -8,6 +8,8 @@ import (
 	"net/url"
 	"strings"
 	"testing"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 type reply struct {
@@ -21,7 +23,7 @@ type reply struct {
 func (w *world) request(page string, form url.Values, headers ...string) reply {
 	w.t.Helper()
 	r, err := http.NewRequest("GET", w.console+page, strings.NewReader(form.Encode()))
-	must(w.t, err)
+	testkit.NoError(w.t, err)
 	if form != nil {
 		r.Method = "POST"
 		r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
@@ -36,10 +38,10 @@ func (w *world) send(r *http.Request) reply {
 	w.t.Helper()
 	r.Close = true
 	answer, err := http.DefaultTransport.RoundTrip(r)
-	must(w.t, err)
+	testkit.NoError(w.t, err)
 	defer answer.Body.Close()
 	body, err := io.ReadAll(answer.Body)
-	must(w.t, err)
+	testkit.NoError(w.t, err)
 	return reply{answer.StatusCode, answer.Header, answer.Cookies(), string(body)}
 }
 
@@ -124,7 +126,7 @@ func TestActionsNeedTheirRoleAndOrigin(t *testing.T) {
 
 	for role, sees := range map[string][3]bool{"read": {}, "operate": {true}, "admin": {true, true, true}} {
 		var page string
-		eventually(t, "there is a finding", func() bool {
+		testkit.Await(t, "there is a finding", func() bool {
 			page = w.request("", nil, "Cookie", w.cookieOf(role)).body
 			return strings.Contains(page, "If it is permanently gone")
 		})

@@ -12,6 +12,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // step is an action that runs before the decision.
@@ -21,7 +22,7 @@ func step(service string) wire.Operation {
 
 func (w *world) reachBranch(id string, branch int, state wire.BranchState) {
 	w.t.Helper()
-	eventually(w.t, "a branch of "+id+" is "+string(state), func() bool {
+	testkit.Await(w.t, "a branch of "+id+" is "+string(state), func() bool {
 		tx, err := w.Transaction(w.t.Context(), id)
 		return err == nil && tx.Branches[branch-1].State == state
 	})
@@ -29,9 +30,9 @@ func (w *world) reachBranch(id string, branch int, state wire.BranchState) {
 
 func (w *world) reachMetric(line string) {
 	w.t.Helper()
-	eventually(w.t, line, func() bool {
+	testkit.Await(w.t, line, func() bool {
 		r, err := http.NewRequest("GET", w.URL()+"/metrics", nil)
-		must(w.t, err)
+		testkit.NoError(w.t, err)
 		return strings.Contains(w.send(r).body, "\n"+line+"\n")
 	})
 }
@@ -107,7 +108,7 @@ func TestALongStepIsNotAFailure(t *testing.T) {
 	w := newWorld(t, 1)
 	w.service("video").answer("do", 202, `{}`)
 	id := w.submit("preparing", step("video"))
-	eventually(t, "it has been called twice", func() bool {
+	testkit.Await(t, "it has been called twice", func() bool {
 		s, err := w.Service(t.Context(), "video")
 		return err == nil && s.Health.Failures >= 2
 	})

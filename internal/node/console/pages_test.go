@@ -5,7 +5,6 @@ package console_test
 import (
 	"context"
 	"fmt"
-	"io"
 	"net/http"
 	"slices"
 	"strings"
@@ -16,22 +15,20 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // arrive reloads a page until it shows the texts, because its data may be a second old.
 func (b *tab) arrive(url string, texts ...string) {
 	b.t.Helper()
-	for end := time.Now().Add(patience); ; time.Sleep(200 * time.Millisecond) {
+	testkit.Poller{Interval: 200 * time.Millisecond}.Eventually(b.t, func() error {
 		b.open(url)
 		shown := b.text("main")
-		missing := slices.IndexFunc(texts, func(text string) bool { return !strings.Contains(shown, text) })
-		if missing < 0 {
-			return
+		if missing := slices.IndexFunc(texts, func(text string) bool { return !strings.Contains(shown, text) }); missing >= 0 {
+			return fmt.Errorf("%s never shows %q:\n%s", url, texts[missing], shown)
 		}
-		if time.Now().After(end) {
-			b.t.Fatalf("%s never shows %q:\n%s", url, texts[missing], shown)
-		}
-	}
+		return nil
+	})
 }
 
 // listed waits until the page lists just these transactions, in this order.
@@ -43,19 +40,11 @@ func (b *tab) listed(ids ...string) {
 // refresh requests a page the way the script does.
 func (w *world) refresh(role, page string) (int, string) {
 	w.t.Helper()
-	r, err := http.NewRequest(http.MethodGet, w.console+page, nil)
-	must(w.t, err)
-	r.Close = true
-	r.Header.Set("Assent-Refresh", "1")
+	r := testkit.Request{URL: w.console + page, Header: http.Header{"Assent-Refresh": {"1"}}, NoRedirect: true}
 	if role != "" {
 		r.Header.Set("Authorization", "Bearer "+w.tokens[role])
 	}
-	answer, err := http.DefaultTransport.RoundTrip(r)
-	must(w.t, err)
-	defer answer.Body.Close()
-	body, err := io.ReadAll(answer.Body)
-	must(w.t, err)
-	return answer.StatusCode, string(body)
+	return r.Send(w.t.Context(), w.t)
 }
 
 // badDay has one of everything that pages show.
@@ -100,16 +89,16 @@ func (w *world) deadlock(service string, keys [2]string) {
 	var ids [2]string
 	for i, key := range keys {
 		tx, err := w.Begin(w.t.Context(), wire.Beginning{Timeout: patience, IdleTimeout: patience})
-		must(w.t, err)
+		testkit.NoError(w.t, err)
 		ids[i] = tx.ID
-		must(w.t, lock(w.t.Context(), tx.ID, 1, key))
+		testkit.NoError(w.t, lock(w.t.Context(), tx.ID, 1, key))
 		// Within one millisecond, the random ids would decide which transaction is older.
 		beganMs := time.Now().UnixMilli()
-		eventually(w.t, "the clock advances", func() bool { return time.Now().UnixMilli() > beganMs })
+		testkit.Await(w.t, "the clock advances", func() bool { return time.Now().UnixMilli() > beganMs })
 	}
 	var younger sync.WaitGroup
 	younger.Go(func() { w.t.Log("the younger's step:", lock(w.t.Context(), ids[1], 2, keys[0])) }) // one of the two loses
-	eventually(w.t, "the younger waits", func() bool {
+	testkit.Await(w.t, "the younger waits", func() bool {
 		tx, err := w.Transaction(w.t.Context(), ids[1])
 		return err == nil && tx.WaitsFor != nil
 	})
@@ -117,7 +106,7 @@ func (w *world) deadlock(service string, keys [2]string) {
 	younger.Wait()
 	for _, id := range ids {
 		_, err := w.Rollback(w.t.Context(), id)
-		must(w.t, err)
+		testkit.NoError(w.t, err)
 	}
 }
 
@@ -144,7 +133,7 @@ func TestPagesShowFailuresWaitsAndHazards(t *testing.T) {
 	d := w.badDay()
 	w.deadlock("bank-a", [2]string{hostile, "accounts/12"})
 	_, err := w.Rollback(wire.WithCaller(t.Context(), wire.Caller{Name: hostile, Others: true, Reason: "because " + hostile}), d.waiting[1])
-	must(t, err)
+	testkit.NoError(t, err)
 	b := newTab(t)
 	for _, page := range [][]string{
 		{"transactions", "transactions", "Open 31 Active 29 Preparing 0 In doubt 2 Hazards 1", "Committed, but bank-b has not acknowledged it", "Waiting for a key bank-b/" + hostile},
@@ -234,7 +223,7 @@ func TestPagesShowWhatTheRoleAllows(t *testing.T) {
 		"cluster":                     "",
 		"audit":                       "",
 	} {
-		eventually(t, page+" shows "+secret, func() bool {
+		testkit.Await(t, page+" shows "+secret, func() bool {
 			_, body := w.refresh("read-data", page)
 			return strings.Contains(body, secret)
 		})
@@ -278,7 +267,7 @@ func TestThousandServicesArePaginated(t *testing.T) {
 			return err
 		})
 	}
-	must(t, registering.Wait())
+	testkit.NoError(t, registering.Wait())
 	w.submit("preparing", op("zoo", "cage"))
 	b := newTab(t)
 	b.tolerate("status of 503") // a snapshot may time out on a busy machine, and the page then refreshes itself
@@ -296,12 +285,12 @@ func TestClusterPageShowsNodeAndQuorumLoss(t *testing.T) {
 	w := newWorld(t, 3)
 	b := newTab(t)
 	b.arrive(w.console+"cluster", "Every shard has a leader. All 3 nodes are up", "up to date", "Change leader", "Drain", "rack-3")
-	must(t, w.nodes[2].Close())
+	testkit.NoError(t, w.nodes[2].Close())
 	b.see("Every shard has a leader. 1 of 3 nodes is down. If another fails, 3 shards may stop")
 	w.service("bank")
 	b.await(`/n3\s+down, \d+ entr(y|ies) behind/.test(document.getElementById("shard-0").innerText)`)
 	b.inspect("cluster")
-	must(t, w.nodes[1].Close())
+	testkit.NoError(t, w.nodes[1].Close())
 	b.see("3 shards have no leader. 2 of 3 nodes are down")
 	for _, page := range []string{"waits", "services"} {
 		if status, body := w.refresh("", page); status != 503 {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/console"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestRedirectArrivesAfterASlowAction(t *testing.T) {
@@ -20,7 +21,7 @@ func TestRedirectArrivesAfterASlowAction(t *testing.T) {
 	}))
 	defer server.Close()
 	response, err := server.Client().PostForm(server.URL+"/settle", nil)
-	must(t, err)
+	testkit.NoError(t, err)
 	defer response.Body.Close()
 	if got := response.Request.URL.Path; got != "/done" {
 		t.Errorf("redirected to %s, want /done", got)

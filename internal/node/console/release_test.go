@@ -13,36 +13,37 @@ import (
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/node/replog"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // restorePaused replaces the world's only node with one that is restored from its backup, and paused.
 func (w *world) restorePaused() {
 	ctx := w.t.Context()
 	backup, err := w.Backup(ctx)
-	must(w.t, err)
+	testkit.NoError(w.t, err)
 	var part []byte
-	must(w.t, backup.Part(ctx, 0, func(piece []byte) error { part = append(part, piece...); return nil }))
+	testkit.NoError(w.t, backup.Part(ctx, 0, func(piece []byte) error { part = append(part, piece...); return nil }))
 	backup.Release()
-	must(w.t, w.Close())
+	testkit.NoError(w.t, w.Close())
 
 	change := txn.Reincarnation{Incarnation: 2, ExpireMs: uint64(time.Now().UnixMilli()), Pause: true}
 	_, err = hex.Decode(change.Cluster[:], []byte(backup.Cluster))
-	must(w.t, err)
+	testkit.NoError(w.t, err)
 	cfg := w.config
 	cfg.Data = w.t.TempDir()
 	st, err := txn.Restore(0, 1, part)
-	must(w.t, err)
+	testkit.NoError(w.t, err)
 	states, err := txn.PlanRestore([]*txn.State{st}, change)
-	must(w.t, err)
+	testkit.NoError(w.t, err)
 	_, err = replog.Restore(cfg.Data, cfg.Name, replog.Restoration{
 		Cluster: backup.Cluster, Incarnation: 2, Shards: 1, Term: 1 << 20, Logger: slog.New(slog.DiscardHandler),
 		Snapshot: func(uint32) (uint64, replog.Contents, error) {
 			return states[0].Applied(), states[0].Capture().Write, nil
 		},
 	})
-	must(w.t, err)
+	testkit.NoError(w.t, err)
 	w.nodes = nil
-	must(w.t, w.addNode(cfg).Open(ctx))
+	testkit.NoError(w.t, w.addNode(cfg).Open(ctx))
 	w.awaitReady()
 }
 
@@ -95,12 +96,12 @@ func TestOrphanIsShownAndSweptAgain(t *testing.T) {
 	bank := w.service("bank")
 	bank.answer("in-doubt", 200, `{"branches":[{"transaction":"`+id+`","branch":1,"age_ms":86400000,"cluster":"`+strings.Repeat("ab", 16)+`"}]}`)
 	s, err := w.Service(t.Context(), "bank")
-	must(t, err)
+	testkit.NoError(t, err)
 	s.InDoubtURL = bank.URL + "/in-doubt"
 	_, err = w.PutService(t.Context(), s.ServiceSpec)
-	must(t, err)
+	testkit.NoError(t, err)
 	_, err = w.Wake(t.Context(), "bank")
-	must(t, err)
+	testkit.NoError(t, err)
 	w.reachMetric(`assent_service_orphans{service="bank"} 1`)
 
 	b := newTab(t)

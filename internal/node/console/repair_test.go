@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestStuckReservationIsRepairedFromItsFinding(t *testing.T) {
@@ -16,7 +17,7 @@ func TestStuckReservationIsRepairedFromItsFinding(t *testing.T) {
 	_, err := w.PutService(t.Context(), wire.ServiceSpec{
 		Name: "bank", PrepareURL: bank.URL + "/prepare", CommitURL: bank.URL + "/commit", RollbackURL: bank.URL + "/rollback", StatusURL: bank.URL + "/status",
 	})
-	must(t, err)
+	testkit.NoError(t, err)
 	bank.answer("status", 200, `{"outcome":"prepared"}`)
 	bank.answer("commit", 503, `{"error":"the confirm of credit failed: no such account"}`)
 	id := w.submit("committing", op("shop", "k"), op("bank", "k"))

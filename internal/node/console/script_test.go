@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestRefreshKeepsFocusAndShowsStaleness(t *testing.T) {
@@ -18,7 +19,7 @@ func TestRefreshKeepsFocusAndShowsStaleness(t *testing.T) {
 	keyless.Locks = nil
 	w.submit("committed", keyless)
 	node, err := url.Parse(w.URL())
-	must(t, err)
+	testkit.NoError(t, err)
 	proxy := porttest.NewServer(t, httputil.NewSingleHostReverseProxy(node))
 	defer proxy.Close()
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestInstancesAreShownAndRemoved(t *testing.T) {
@@ -17,7 +18,7 @@ func TestInstancesAreShownAndRemoved(t *testing.T) {
 	w := newWorldOf(t, shards, 1)
 	for i, name := range []string{"pod-1:7081", "pod-2:7081"} {
 		base := fmt.Sprint("http://127.0.0.1:", i+1)
-		eventually(t, name+" registers", func() bool {
+		testkit.Await(t, name+" registers", func() bool {
 			_, err := w.PutService(t.Context(), wire.ServiceSpec{
 				Name: "bank", Instance: name, PrepareURL: base + "/prepare", CommitURL: base + "/commit", RollbackURL: base + "/rollback",
 				Operations: map[string]wire.Declaration{

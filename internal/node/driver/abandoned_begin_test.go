@@ -8,6 +8,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // A client that gets no response to a begin rolls back the id that it generated. The two requests may arrive in
@@ -62,7 +63,7 @@ func TestRollbackOfBeginThatWaitsForKeySparesHolder(t *testing.T) {
 	s.wantBegin(t, holder, "active")
 	var waiter sync.WaitGroup
 	waiter.Go(func() { s.wantBegin(t, abandoned, "aborted") })
-	s.eventually("the begin waits", func() bool {
+	testkit.Await(s.t, "the begin waits", func() bool {
 		return strings.Contains(s.driver.DescribeHome(t.Context(), holder.ID), " 1 requests wait")
 	})
 	s.wantRollback(t, abandoned.ID)

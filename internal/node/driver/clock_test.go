@@ -15,6 +15,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // If a shard's leader has a different clock and rejects an id, the id is regenerated with that
@@ -112,7 +113,7 @@ func TestForgottenBelowFollowsDataIdentity(t *testing.T) {
 		}
 		return ""
 	}
-	s.eventually("forgotten_below passes a transaction that is open at another service", func() bool {
+	testkit.Await(s.t, "forgotten_below passes a transaction that is open at another service", func() bool {
 		ago -= 10 * time.Millisecond
 		submit(ago, "alone", "twin", "unknown")
 		return told("alone") > stuck
@@ -147,7 +148,7 @@ func TestOpenSagaDoesNotHoldBackForgottenBelow(t *testing.T) {
 		ID: driver.NewIDAt(began.Add(-ago)).String(), Wait: wire.WaitNone, Timeout: time.Hour,
 		Operations: []wire.Operation{{Service: "hotel", Action: "book", Payload: []byte("1")}},
 	}).ID
-	s.eventually("the bank's forgotten_below passes the saga", func() bool {
+	testkit.Await(s.t, "the bank's forgotten_below passes the saga", func() bool {
 		ago -= 10 * time.Millisecond
 		s.submit(wire.Submission{ID: driver.NewIDAt(began.Add(-ago)).String(), Operations: []wire.Operation{op("bank", "k")}})
 		return *bank.below.Load() > saga
@@ -180,7 +181,7 @@ func TestUnknownIdentityHoldsBackForgottenBelow(t *testing.T) {
 				s.driver.LoseRegistry()("alive")
 			}
 			ago, below := 39*time.Second, ""
-			s.eventually("forgotten_below advances as far as it can", func() bool {
+			testkit.Await(s.t, "forgotten_below advances as far as it can", func() bool {
 				ago -= 10 * time.Millisecond
 				submit(ago, "alive")
 				below = *services["alive"].below.Load()

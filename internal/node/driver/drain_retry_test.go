@@ -9,12 +9,13 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // startDrain returns once a service that is in use is draining.
 func (s *system) startDrain(t *testing.T, service string) {
 	t.Helper()
-	s.eventually("the service is draining", func() bool {
+	testkit.Await(s.t, "the service is draining", func() bool {
 		got, err := s.driver.DeleteService(short(t, 50), service)
 		return err == nil && got.State == wire.ServiceDraining
 	})

@@ -27,6 +27,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -214,23 +215,12 @@ func (s *system) submit(sub wire.Submission) wire.Transaction {
 	return t
 }
 
-func (s *system) eventually(what string, ok func() bool) {
-	s.t.Helper()
-	deadline := time.Now().Add(20 * time.Second)
-	for !ok() {
-		if time.Now().After(deadline) {
-			s.t.Fatalf("never happened: %s", what)
-		}
-		time.Sleep(2 * time.Millisecond)
-	}
-}
-
 // tick waits for the next millisecond, so that later transactions are younger regardless of
 // their ids.
 func (s *system) tick() {
 	s.t.Helper()
 	now := time.Now().UnixMilli()
-	s.eventually("the clock advances", func() bool { return time.Now().UnixMilli() > now })
+	testkit.Await(s.t, "the clock advances", func() bool { return time.Now().UnixMilli() > now })
 }
 
 func wantCode(t *testing.T, err error, code reason.Code) {
@@ -364,7 +354,7 @@ func TestDecidedTransactionSurvivesRestart(t *testing.T) {
 		t.Fatalf("after restart: %+v, %v", now, err)
 	}
 	b.script(nil)
-	s.eventually("the branch at b is committed", func() bool {
+	testkit.Await(s.t, "the branch at b is committed", func() bool {
 		now, err := s.driver.Transaction(t.Context(), got.ID)
 		return err == nil && now.State == "committed"
 	})
@@ -525,7 +515,7 @@ func TestForgottenIDIsRejectedAsExpired(t *testing.T) {
 		ids = append(ids, id)
 		s.submit(wire.Submission{ID: id, Operations: []wire.Operation{op("a", fmt.Sprint(i))}, Wait: wire.WaitCompleted})
 	}
-	s.eventually("the first is forgotten", func() bool {
+	testkit.Await(s.t, "the first is forgotten", func() bool {
 		_, err := s.driver.Transaction(t.Context(), ids[0])
 		return errors.Is(err, &reason.Error{Code: reason.IDExpired})
 	})
@@ -621,14 +611,14 @@ func TestDrainingServiceCanChangeItsAddress(t *testing.T) {
 			t.Errorf("DeleteService = %+v, %v; want draining", v, err)
 		}
 	})
-	s.eventually("it drains", func() bool {
+	testkit.Await(s.t, "it drains", func() bool {
 		v, err := s.driver.Service(t.Context(), "a")
 		return err == nil && v.State == "draining"
 	})
 	cancel()
 	removal.Wait()
 	s.register(moved, nil)
-	s.eventually("the commit at the new address, and the removal", func() bool {
+	testkit.Await(s.t, "the commit at the new address, and the removal", func() bool {
 		_, err := s.driver.Service(t.Context(), "a")
 		return errors.Is(err, &reason.Error{Code: reason.NotFound})
 	})

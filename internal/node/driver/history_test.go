@@ -18,6 +18,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // archiving is a system with the services a and b. It moves an ended transaction to the archive as soon as the id is
@@ -49,7 +50,7 @@ func (s *archiving) oldID() string {
 
 func (s *archiving) awaitArchived(id string) (t wire.Transaction) {
 	s.t.Helper()
-	s.eventually(id+" is archived", func() bool {
+	testkit.Await(s.t, id+" is archived", func() bool {
 		var err error
 		if t, err = s.driver.Transaction(s.t.Context(), id); err != nil {
 			s.t.Fatal(err)
@@ -337,7 +338,7 @@ func TestExpiredIDSuggestsARetryWhileHistoryRefills(t *testing.T) {
 func TestDisabledHistoryExpiresIDsAndRejectsExport(t *testing.T) {
 	s := startArchiving(t, 1, false)
 	id := s.submit(order(s.oldID(), 1, op("a", "k"))).ID
-	s.eventually("it expires", func() bool {
+	testkit.Await(s.t, "it expires", func() bool {
 		_, err := s.driver.Transaction(t.Context(), id)
 		e, ok := errors.AsType[*reason.Error](err)
 		return ok && e.Code == reason.IDExpired && e.Details["history"] == "off"

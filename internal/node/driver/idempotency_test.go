@@ -15,6 +15,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 const orderKey = "order/4711"
@@ -81,7 +82,7 @@ func TestOpenTransactionHoldsItsIdempotencyKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.restart()
-	s.eventually("a wait for the holder times out", func() bool {
+	testkit.Await(s.t, "a wait for the holder times out", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
 		got, err := s.driver.Begin(ctx, begin)
@@ -185,7 +186,7 @@ func TestResolvedHazardKeepsItsIdempotencyKey(t *testing.T) {
 func TestIdempotencyKeyIsForgottenWithoutHistory(t *testing.T) {
 	s := startArchiving(t, 1, false)
 	first := s.submit(keyed(s.oldIDFor(orderKey), orderKey))
-	s.eventually("the key runs again", func() bool { return s.submit(keyed("", orderKey)).ID != first.ID })
+	testkit.Await(s.t, "the key runs again", func() bool { return s.submit(keyed("", orderKey)).ID != first.ID })
 }
 
 func TestIdempotencyKeyMustMatchItsID(t *testing.T) {

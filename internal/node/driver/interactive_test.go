@@ -19,6 +19,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // addLedger registers a real participant, in a directory that may have its data.
@@ -339,7 +340,7 @@ func TestDeadlockAbortsTheYoungerTransaction(t *testing.T) {
 	var waits sync.WaitGroup
 	var r wire.Transaction
 	waits.Go(func() { r = s.step(younger.ID, 2, listOp("a", "append", "x", 4, wire.Exclusive, false)) })
-	s.eventually("the younger waits", func() bool {
+	testkit.Await(s.t, "the younger waits", func() bool {
 		page, err := s.driver.Locks(t.Context(), wire.LockQuery{Service: "a", Waited: true})
 		return err == nil && len(page.Locks) == 1 && page.Locks[0].Key == "x" && len(page.Locks[0].Waiters) == 1 && page.Locks[0].Holders[0].Transaction == older.ID
 	})
@@ -450,7 +451,7 @@ func TestUpdateLocksPreventUpgradeDeadlocks(t *testing.T) {
 			r = write(younger)
 		})
 		if mode == wire.Shared { // both read; the younger waits to write
-			s.eventually("the younger waits", func() bool {
+			testkit.Await(s.t, "the younger waits", func() bool {
 				page, err := s.driver.Locks(t.Context(), wire.LockQuery{Service: "a", Waited: true})
 				return err == nil && len(page.Locks) == 1 && len(page.Locks[0].Holders) == 2
 			})
@@ -661,7 +662,7 @@ func TestCommitIsRejectedWhileStepRuns(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var asks sync.WaitGroup
 	asks.Go(func() { _, _ = s.driver.Enlist(ctx, tx.ID, step) })
-	s.eventually("f receives an execute", func() bool { return f.count("execute") > 0 })
+	testkit.Await(s.t, "f receives an execute", func() bool { return f.count("execute") > 0 })
 	cancel()
 	asks.Wait()
 	if r, err := s.driver.Commit(t.Context(), tx.ID, wire.WaitDefault); code(err) != reason.StepPending {
@@ -712,7 +713,7 @@ func TestWaitersPerKeyAreLimited(t *testing.T) {
 						t.Errorf("Enlist = %+v, %v; want an abort", r, err)
 					}
 				})
-				s.eventually("it waits", func() bool {
+				testkit.Await(s.t, "it waits", func() bool {
 					r, err := s.driver.Transaction(t.Context(), id)
 					return err == nil && r.WaitsFor != nil
 				})

@@ -11,6 +11,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func wantKeyOutcome(ctx context.Context, t *testing.T, d *driver.Driver, state wire.KeyState, id string) wire.KeyOutcome {
@@ -59,7 +60,7 @@ func TestKeyOutcomeWaitsForAnOpenTransaction(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.eventually("a wait for the outcome times out", func() bool {
+	testkit.Await(s.t, "a wait for the outcome times out", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
 		got, err := s.driver.KeyOutcome(ctx, orderKey)
@@ -96,7 +97,7 @@ func TestKeyOutcomeOfAnAbortWithAHazardOutlastsItsResolution(t *testing.T) {
 func TestKeyOutcomeAdmitsThatTheKeyMayBeForgotten(t *testing.T) {
 	s := startArchiving(t, 1, false)
 	s.submit(keyed(s.oldIDFor(orderKey), orderKey))
-	s.eventually("the key is forgotten", func() bool {
+	testkit.Await(s.t, "the key is forgotten", func() bool {
 		got, err := s.driver.KeyOutcome(t.Context(), orderKey)
 		if got.State == wire.KeyNoRecord && got.KnownSince.Before(s.last.Truncate(time.Millisecond)) {
 			t.Fatalf("keys are said to be known since %v, but one of %v is forgotten", got.KnownSince, s.last)

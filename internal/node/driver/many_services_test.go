@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/metrictest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func numbered(n int) string { return fmt.Sprintf("s%05d", n) }
@@ -99,7 +101,7 @@ func (o *observed) byService() map[string]map[string]float64 {
 // withServiceGauges repeats byService until the result has gauges of services. A scrape that takes too long omits them.
 func (o *observed) withServiceGauges() (metrics map[string]map[string]float64) {
 	o.t.Helper()
-	o.eventually("a service has gauges", func() bool {
+	testkit.Await(o.t, "a service has gauges", func() bool {
 		metrics = o.byService()
 		return len(metrics["assent_service_failing_seconds"]) > 0
 	})
@@ -125,7 +127,7 @@ func TestMetricsOfManyServicesAreBoundedAndNameTheOneThatFails(t *testing.T) {
 	for _, n := range metrics["assent_call_seconds"] {
 		calls += n
 	}
-	if keyless := o.meter("undeclared_key_operations_total"); keyless != services || calls < 2*services {
+	if keyless := metrictest.Value(o.t, o.reg, "assent_undeclared_key_operations_total"); keyless != services || calls < 2*services {
 		t.Errorf("%v operations and %v calls are counted for %d transactions", keyless, calls, services)
 	}
 
@@ -138,7 +140,7 @@ func TestMetricsOfManyServicesAreBoundedAndNameTheOneThatFails(t *testing.T) {
 	})
 	o.register(broken, nil)
 	o.submit(wire.Submission{Operations: []wire.Operation{op(broken.name, "k")}, Wait: wire.WaitDecided})
-	o.eventually("the commit is retried", func() bool { return broken.count("commit") > 3 })
+	testkit.Await(o.t, "the commit is retried", func() bool { return broken.count("commit") > 3 })
 	metrics = o.withServiceGauges()
 	for _, name := range []string{"service_failing_seconds", "service_waiting_branches", "service_in_doubt_age_seconds", "call_retries_total"} {
 		if metrics["assent_"+name][broken.name] == 0 {
@@ -155,7 +157,7 @@ func TestMetricsOfManyServicesNameTheOneWithAnUnsafeOperation(t *testing.T) {
 	defer listing.Close()
 	o.register(f, func(spec *wire.ServiceSpec) { spec.InDoubtURL = listing.URL })
 	o.registerMany(f, 0, 1100)
-	o.eventually("the listing is read", func() bool { return len(o.driver.SweepReport().Unsafe) == 1 })
+	testkit.Await(o.t, "the listing is read", func() bool { return len(o.driver.SweepReport().Unsafe) == 1 })
 	if got := o.withServiceGauges()["assent_service_unsafe_operations"][f.name]; got != 1 {
 		t.Errorf("%v unsafe operations, want 1", got)
 	}

@@ -1,7 +1,6 @@
 package driver_test
 
 import (
-	"bytes"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -16,70 +15,32 @@ import (
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/metrictest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // observed is a system that exposes its log and metrics to the test.
 type observed struct {
 	*system
 	reg *prometheus.Registry
-	log *lines
-}
-
-type lines struct {
-	mu  sync.Mutex
-	buf bytes.Buffer
-}
-
-func (l *lines) Write(b []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.buf.Write(b)
-}
-
-// with returns the lines that contain text.
-func (l *lines) with(text string) (out []string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for line := range strings.Lines(l.buf.String()) {
-		if strings.Contains(line, text) {
-			out = append(out, line)
-		}
-	}
-	return out
+	log *testkit.LogBuffer
 }
 
 func startObserved(t *testing.T, shards uint32) *observed {
 	t.Helper()
-	o := &observed{reg: prometheus.NewRegistry(), log: &lines{}}
+	o := &observed{reg: prometheus.NewRegistry(), log: &testkit.LogBuffer{}}
 	o.system = &system{t: t, dir: t.TempDir(), shards: shards, logger: slog.New(slog.NewTextHandler(o.log, nil)), metrics: driver.NewMetrics(o.reg)}
 	o.open()
 	t.Cleanup(o.close)
 	return o
 }
 
-// meter returns the sum of a counter or gauge over all its labels.
-func (o *observed) meter(name string) (sum float64) {
-	o.t.Helper()
-	families, err := o.reg.Gather()
-	if err != nil {
-		o.t.Fatal(err)
-	}
-	for _, f := range families {
-		if f.GetName() == "assent_"+name {
-			for _, m := range f.GetMetric() {
-				sum += m.GetCounter().GetValue() + m.GetGauge().GetValue()
-			}
-			return sum
-		}
-	}
-	o.t.Errorf("no metric %s", name)
-	return 0
-}
-
 func (o *observed) meters(when string, want map[string]float64) {
 	o.t.Helper()
 	for name, v := range want {
-		o.eventually(fmt.Sprintf("%s: %s is %v (it is %v)", when, name, v, o.meter(name)), func() bool { return o.meter(name) == v })
+		testkit.Await(o.t, fmt.Sprintf("%s: %s is %v (it is %v)", when, name, v, metrictest.Value(o.t, o.reg, "assent_"+name)), func() bool {
+			return metrictest.Value(o.t, o.reg, "assent_"+name) == v
+		})
 	}
 }
 
@@ -97,12 +58,12 @@ func TestOperationWithoutKeysIsCountedAndLogged(t *testing.T) {
 	tx := o.begin(wire.Beginning{})
 	o.step(tx.ID, 7, bare)
 	o.meters("after two operations", map[string]float64{"undeclared_key_operations_total": 2})
-	if hints := o.log.with("locks its whole service"); len(hints) != 1 || !strings.Contains(hints[0], "service=a") || !strings.Contains(hints[0], id) || !strings.Contains(hints[0], "operations[1]") {
+	if hints := o.log.Lines("locks its whole service"); len(hints) != 1 || !strings.Contains(hints[0], "service=a") || !strings.Contains(hints[0], id) || !strings.Contains(hints[0], "operations[1]") {
 		t.Errorf("hints: %q", hints)
 	}
 	bare.Service = "b"
 	o.step(tx.ID, 8, declared, bare)
-	if hints := o.log.with("service=b"); len(hints) < 1 || !strings.Contains(hints[len(hints)-1], tx.ID) || !strings.Contains(hints[len(hints)-1], "step=8") {
+	if hints := o.log.Lines("service=b"); len(hints) < 1 || !strings.Contains(hints[len(hints)-1], tx.ID) || !strings.Contains(hints[len(hints)-1], "step=8") {
 		t.Errorf("hints of another service: %q", hints)
 	}
 }
@@ -187,7 +148,7 @@ func TestDeadlockAcrossTwoShardsIsCounted(t *testing.T) {
 			var waits sync.WaitGroup
 			var r wire.Transaction
 			waits.Go(func() { r = o.step(younger.ID, 2, op(names[0])) })
-			o.eventually("its home knows that the younger waits", func() bool {
+			testkit.Await(o.t, "its home knows that the younger waits", func() bool {
 				r, err := o.driver.Transaction(t.Context(), younger.ID)
 				return err == nil && r.WaitsFor != nil && slices.Equal(r.WaitsFor.For, []string{older.ID})
 			})
@@ -253,7 +214,7 @@ func TestOneShotRequeuesInACrossShardDeadlock(t *testing.T) {
 				t.Errorf("home %d: %+v", home, r.Abort)
 			}
 		})
-		o.eventually("it has one of its locks and waits for the other", func() bool {
+		testkit.Await(o.t, "it has one of its locks and waits for the other", func() bool {
 			page, err := o.driver.Locks(t.Context(), wire.LockQuery{Service: names[1], Key: "k"})
 			r, errT := o.driver.Transaction(t.Context(), id)
 			// The previous round's transactions may still hold their locks.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func onePhase(spec *wire.ServiceSpec) { spec.Capabilities = []string{"one_phase", "tombstone"} }
@@ -48,8 +49,8 @@ func TestOnePhaseAbortWaitsForAnUnresponsiveParticipant(t *testing.T) {
 			s.register(a, onePhase)
 			a.script(func(string) (int, string) { return 503, "" })
 			got := s.submit(wire.Submission{Operations: []wire.Operation{op("a", "x")}, Timeout: 100 * time.Millisecond, Wait: wire.WaitNone})
-			s.eventually("the participant receives a rollback", func() bool { return a.count("rollback") > 0 })
-			s.eventually("Rollback reports that the outcome is pending", func() bool {
+			testkit.Await(s.t, "the participant receives a rollback", func() bool { return a.count("rollback") > 0 })
+			testkit.Await(s.t, "Rollback reports that the outcome is pending", func() bool {
 				ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 				defer cancel()
 				told, err := s.driver.Rollback(ctx, got.ID)

@@ -11,6 +11,7 @@ import (
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // behind is a node with two services, whose copy of the registry is empty.
@@ -188,7 +189,7 @@ func TestStaleRegistryCausesNoPermanentRejection(t *testing.T) {
 						t.Errorf("DeleteService = %+v, %v; want draining", r, err)
 					}
 				})
-				s.eventually("it drains", func() bool {
+				testkit.Await(s.t, "it drains", func() bool {
 					r, err := s.driver.Service(t.Context(), "f")
 					return err == nil && r.State == "draining"
 				})

@@ -13,6 +13,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // registerShop registers the actions "book", whose result has as many bytes as its payload says,
@@ -141,7 +142,7 @@ func TestFailingMessagesAreListedAndRetried(t *testing.T) {
 	delayed.Delay = time.Hour
 	waiting := s.submit(wire.Submission{Operations: []wire.Operation{delayed}}).ID
 	failing := s.submit(wire.Submission{Operations: []wire.Operation{shopAction("mail", 1)}}).ID
-	s.eventually("the failing message alone is listed", func() bool {
+	testkit.Await(s.t, "the failing message alone is listed", func() bool {
 		page, err := s.driver.Transactions(ctx, wire.ListQuery{State: "failing", Service: "shop"})
 		return err == nil && len(page.Transactions) == 1 && page.Transactions[0].ID == failing && !page.Transactions[0].Branches[0].FailingSince.IsZero()
 	})

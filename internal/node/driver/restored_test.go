@@ -11,36 +11,32 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // restore replaces a node that has one shard with one that is restored from its backup.
 func (s *system) restore() {
 	s.t.Helper()
-	must := func(err error) {
-		if err != nil {
-			s.t.Fatal(err)
-		}
-	}
 	capture, err := s.driver.BackupAt(s.t.Context(), 0)
-	must(err)
+	testkit.NoError(s.t, err)
 	snapshot := capture.Range(0, capture.Size())
 	cluster := s.log.ClusterID()
 	change := txn.Reincarnation{Incarnation: 2, ExpireMs: uint64(time.Now().Add(-time.Hour).UnixMilli())}
 	_, err = hex.Decode(change.Cluster[:], []byte(cluster))
-	must(err)
+	testkit.NoError(s.t, err)
 	s.close()
 	s.dir = s.t.TempDir()
 	st, err := txn.Restore(0, 1, snapshot)
-	must(err)
+	testkit.NoError(s.t, err)
 	states, err := txn.PlanRestore([]*txn.State{st}, change)
-	must(err)
+	testkit.NoError(s.t, err)
 	_, err = replog.Restore(s.dir, "n1", replog.Restoration{
 		Cluster: cluster, Incarnation: 2, Shards: 1, Term: 1 << 32, Logger: slog.New(slog.DiscardHandler),
 		Snapshot: func(uint32) (uint64, replog.Contents, error) {
 			return states[0].Applied(), states[0].Capture().Write, nil
 		},
 	})
-	must(err)
+	testkit.NoError(s.t, err)
 	s.open()
 }
 

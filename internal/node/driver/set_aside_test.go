@@ -9,6 +9,7 @@ import (
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/node/replog"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 const oldLevel = txn.Level - 1
@@ -26,14 +27,14 @@ func startAtOldLevel(t *testing.T) *system {
 	t.Cleanup(s.close)
 	s.driver.AllKnow(oldLevel)
 	for at := range s.shards {
-		s.eventually("the state is hashed", func() bool { return len(s.driver.Comparison(at).Hashes) > 0 })
+		testkit.Await(s.t, "the state is hashed", func() bool { return len(s.driver.Comparison(at).Hashes) > 0 })
 	}
 	return s
 }
 
 // outvote logs a hash that contradicts the state of a shard.
 func (s *system) outvote(at uint32) {
-	s.eventually("the verdict", func() bool {
+	testkit.Await(s.t, "the verdict", func() bool {
 		c := s.driver.Comparison(at)
 		if len(c.Hashes) > 0 {
 			s.driver.LogHash(at, txn.PointHash{Index: c.Hashes[0].Index})
@@ -45,7 +46,7 @@ func (s *system) outvote(at uint32) {
 func TestVerdictInShardZeroEndsEveryLeadership(t *testing.T) {
 	s := startAtOldLevel(t)
 	s.outvote(0)
-	s.eventually("shard 1 steps down", func() bool { return !s.driver.Shard(1).Leading })
+	testkit.Await(s.t, "shard 1 steps down", func() bool { return !s.driver.Shard(1).Leading })
 	if s.driver.Comparison(1).SetAside {
 		t.Error("shard 1 is set aside too")
 	}
@@ -71,10 +72,10 @@ func TestVerdictDuringTheReplayKeepsLevelsAndSnapshot(t *testing.T) {
 			for range 2 { // at the second start, the faulty shard's log ends with an entry of Raft's own
 				s.close()
 				s.launch()
-				s.eventually("the replay repeats the verdict", func() bool { return s.driver.Comparison(faulty).SetAside })
-				s.eventually("shard 1 replays its log", func() bool { return s.driver.LevelOf(1) >= oldLevel })
+				testkit.Await(s.t, "the replay repeats the verdict", func() bool { return s.driver.Comparison(faulty).SetAside })
+				testkit.Await(s.t, "shard 1 replays its log", func() bool { return s.driver.LevelOf(1) >= oldLevel })
 				if faulty != 0 {
-					s.eventually("the healthy shard leads", func() bool { return s.driver.Shard(0).Leading })
+					testkit.Await(s.t, "the healthy shard leads", func() bool { return s.driver.Shard(0).Leading })
 				}
 				for at := range s.shards {
 					if level := s.driver.LevelOf(at); level != oldLevel {
@@ -110,7 +111,7 @@ func (s *system) restartWithRegistryHeld() (release func()) {
 	release = sync.OnceFunc(func() { close(held) })
 	s.t.Cleanup(release)
 	s.launch()
-	s.eventually("shard 1 replays its log", func() bool { return s.driver.LevelOf(1) >= oldLevel })
+	testkit.Await(s.t, "shard 1 replays its log", func() bool { return s.driver.LevelOf(1) >= oldLevel })
 	return release
 }
 
@@ -118,7 +119,7 @@ func TestClusterNodeChecksItsRegistryBeforeItLeads(t *testing.T) {
 	s := startAtOldLevel(t)
 	s.outvote(0)
 	s.restartWithRegistryHeld()()
-	s.eventually("the replay repeats the verdict", func() bool { return s.driver.Comparison(0).SetAside })
+	testkit.Await(s.t, "the replay repeats the verdict", func() bool { return s.driver.Comparison(0).SetAside })
 	if n := s.log.Group(1).Stats().Appends; n > 0 {
 		t.Errorf("shard 1 has proposed %d entries before the verdict", n)
 	}
@@ -128,5 +129,5 @@ func TestOutageOfShardZeroOnlyDelaysTheOtherShards(t *testing.T) {
 	t.Parallel()
 	s := startAtOldLevel(t)
 	s.restartWithRegistryHeld()
-	s.eventually("shard 1 leads", func() bool { return s.driver.Shard(1).Leading })
+	testkit.Await(s.t, "shard 1 leads", func() bool { return s.driver.Shard(1).Leading })
 }

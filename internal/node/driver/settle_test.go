@@ -8,6 +8,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // An operator settles a branch that its participant will never finish. The settlement survives
@@ -43,7 +44,7 @@ func TestSettlementSurvivesRestartAndKeepsPayloads(t *testing.T) {
 		t.Errorf("the error must not advise an operator to retry the transaction: %v", err)
 	}
 	found.DryRun = false
-	s.eventually("it is settled, and a has acknowledged", func() bool {
+	testkit.Await(s.t, "it is settled, and a has acknowledged", func() bool {
 		ended, err := s.driver.Settle(t.Context(), got.ID, "2", found)
 		if err != nil {
 			t.Fatal(err)
@@ -52,7 +53,7 @@ func TestSettlementSurvivesRestartAndKeepsPayloads(t *testing.T) {
 	})
 	s.restart()
 	var kept wire.Transaction
-	s.eventually("a has acknowledged again, if that was not recorded", func() bool {
+	testkit.Await(s.t, "a has acknowledged again, if that was not recorded", func() bool {
 		if kept, err = s.driver.Transaction(t.Context(), got.ID); err != nil || kept.Hazard {
 			t.Fatalf("transaction = %+v, %v; want no hazard", kept, err)
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 const testShards = 3
@@ -26,7 +27,7 @@ func idAt(shard uint32) string { return driver.NewID().At(shard, testShards).Str
 // idle waits until nothing is open or locked at any shard.
 func (s *system) idle() {
 	s.t.Helper()
-	s.eventually("nothing is open or locked", func() bool {
+	testkit.Await(s.t, "nothing is open or locked", func() bool {
 		page, err := s.driver.Locks(s.t.Context(), wire.LockQuery{})
 		open := 0
 		for _, shard := range s.driver.Health().Shards {
@@ -97,7 +98,7 @@ func TestCrossShardTransactionsSurviveRestart(t *testing.T) {
 	all.Go(func() {
 		_, _ = s.driver.Enlist(ctx, waits.ID, wire.Step{Number: 1, Locks: locks[1:2]}) // canceled below
 	})
-	s.eventually("it waits", func() bool {
+	testkit.Await(s.t, "it waits", func() bool {
 		r, err := s.driver.Transaction(t.Context(), waits.ID)
 		return err == nil && r.WaitsFor != nil && r.WaitsFor.Key == "b/k" && r.WaitsFor.Mode == "X" && len(r.WaitsFor.For) == 1 && r.WaitsFor.For[0] == open.ID
 	})
@@ -291,7 +292,7 @@ func TestLockQueryIncludesAncestors(t *testing.T) {
 		waiter := s.begin(wire.Beginning{IdleTimeout: time.Minute})
 		var done sync.WaitGroup
 		done.Go(func() { _, _ = s.driver.Enlist(t.Context(), waiter.ID, steps("d/1")) })
-		s.eventually("the waiter is listed with its start time", func() bool {
+		testkit.Await(s.t, "the waiter is listed with its start time", func() bool {
 			page, err := s.driver.Locks(t.Context(), wire.LockQuery{Service: "a", Key: "d", Waited: true})
 			return err == nil && len(page.Locks) == 1 && page.Locks[0].Key == "d" && len(page.Locks[0].Waiters) == 1 && !page.Locks[0].Waiters[0].Since.Before(before)
 		})

@@ -14,6 +14,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/rm/queue"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // slowLog is a log that blocks one shard's appends while gate is locked.
@@ -89,7 +90,7 @@ func TestEntriesOverlapBetweenDistantNodes(t *testing.T) {
 	log.gate.Lock()
 	defer log.gate.Unlock()
 	inFlight := regexp.MustCompile(`; ([4-9]|\d\d) appends in flight`)
-	s.eventually("more than three entries are in flight", func() bool {
+	testkit.Await(s.t, "more than three entries are in flight", func() bool {
 		sub := wire.Submission{ID: driver.NewID().String(), Operations: []wire.Operation{op("f", "k")}}
 		_, _ = s.driver.Submit(short(t, 50), sub) // its entry cannot be applied
 		return inFlight.MatchString(s.driver.DescribeHome(t.Context(), sub.ID))
@@ -109,7 +110,7 @@ func TestRetryIsNotRejectedWhileItsRecordIsInFlight(t *testing.T) {
 	_, _ = s.driver.DeleteService(short(t, 50), "f")
 	_, again := s.driver.Submit(short(t, 500), sub)
 	log.gate.Unlock()
-	s.eventually("it is over", func() bool {
+	testkit.Await(s.t, "it is over", func() bool {
 		r, err := s.driver.Transaction(t.Context(), sub.ID)
 		return err == nil && (r.State == "committed" || r.State == "aborted")
 	})
@@ -130,7 +131,7 @@ func TestStepRetryIsNotRejectedWhileItsRecordIsInFlight(t *testing.T) {
 	_, again := s.driver.Enlist(short(t, 500), tx.ID, step)
 	log.gate.Unlock()
 	wantCode(t, again, reason.OutcomeUnknown)
-	s.eventually("the step is taken", func() bool {
+	testkit.Await(s.t, "the step is taken", func() bool {
 		r, err := s.driver.Commit(t.Context(), tx.ID, wire.WaitCompleted)
 		return err == nil && r.State == "committed" && f.count("commit") == 1
 	})

@@ -3,6 +3,8 @@ package driver_test
 import (
 	"testing"
 	"time"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // Each retry of the LEAD record supersedes the one before, so retries must not keep outpacing the log.
@@ -11,5 +13,5 @@ func TestLeaderTakesOverOnASlowLog(t *testing.T) {
 	s := &system{t: t, dir: t.TempDir(), shards: 1, beforeApply: func() { time.Sleep(700 * time.Millisecond) }}
 	s.launch()
 	t.Cleanup(s.close)
-	s.eventually("the shard leads", func() bool { return s.driver.Shard(0).Leading })
+	testkit.Await(s.t, "the shard leads", func() bool { return s.driver.Shard(0).Leading })
 }

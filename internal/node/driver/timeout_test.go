@@ -11,6 +11,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // selects is how often to repeat a request so that a select with two ready cases almost certainly takes each of them.
@@ -67,7 +68,7 @@ func TestTimeoutDoesNotSkipTheHolderOfAKey(t *testing.T) {
 	}
 	log.gate.Lock()
 	defer log.gate.Unlock()
-	s.eventually("the request times out while it waits for the holder", func() bool {
+	testkit.Await(s.t, "the request times out while it waits for the holder", func() bool {
 		_, err := s.driver.Submit(short(t, 100), keyed("", orderKey)) // its services are not registered
 		if errors.Is(err, &reason.Error{Code: reason.Overloaded}) {
 			return false
@@ -100,7 +101,7 @@ func (s *system) waitForHolder(t *testing.T) (holder string, result <-chan error
 		}
 		done <- err
 	}()
-	s.eventually("the retry waits", func() bool {
+	testkit.Await(s.t, "the retry waits", func() bool {
 		_, err := s.driver.Transaction(s.t.Context(), driver.NewID().String())
 		return errors.Is(err, overloaded)
 	})

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // An update lock on a parent lets existing readers of its children continue. New readers wait,
@@ -43,7 +44,7 @@ func TestUpdateLockOnParentBlocksOnlyNewReaders(t *testing.T) {
 		take(late, 1, "k/4", wire.Shared)
 		end(late)
 	})
-	s.eventually("the late reader waits", waiting("k"))
+	testkit.Await(s.t, "the late reader waits", waiting("k"))
 	end(early)
 	take(update, 3, "k", wire.Exclusive)
 	end(update)

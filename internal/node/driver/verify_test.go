@@ -5,6 +5,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // The state is hashed off the event loop. The next check is due only after the hash is logged,
@@ -16,7 +17,7 @@ func TestStateHashesAreLoggedAndVerifiedOnReplay(t *testing.T) {
 	for range 2 {
 		s.submit(wire.Submission{Operations: []wire.Operation{op("a", "k")}})
 		before := s.driver.Health().Shards[0].Applied
-		s.eventually("the log grows by comparisons", func() bool { return s.driver.Health().Shards[0].Applied >= before+20 })
+		testkit.Await(s.t, "the log grows by comparisons", func() bool { return s.driver.Health().Shards[0].Applied >= before+20 })
 		s.restart()
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // Wake retries a service's calls immediately, regardless of backoff, and its health reflects
@@ -56,7 +57,7 @@ func TestWakeRetriesCallsDespiteBackoff(t *testing.T) {
 		txn := s.submit(wire.Submission{Operations: []wire.Operation{op("f", key)}})
 		ids = append(ids, txn.ID)
 	}
-	s.eventually("all calls are backing off", func() bool {
+	testkit.Await(s.t, "all calls are backing off", func() bool {
 		v, err := s.driver.Service(t.Context(), "f")
 		return err == nil && v.Health.Waiting == len(ids) && v.Health.InFlight == 0
 	})
@@ -65,7 +66,7 @@ func TestWakeRetriesCallsDespiteBackoff(t *testing.T) {
 		t.Errorf("health = %+v, %v; want failures with status 503 and a retry time", h, err)
 	}
 	// Each read converts the time anew, so two reads of the same time may differ by a millisecond.
-	s.eventually("the branch's retry is not before the service's first", func() bool {
+	testkit.Await(s.t, "the branch's retry is not before the service's first", func() bool {
 		v, err := s.driver.Service(t.Context(), "f")
 		return err == nil && !v.Health.RetryAt.IsZero() && !get(ids[0]).Branches[0].RetryAt.Before(v.Health.RetryAt)
 	})

@@ -9,6 +9,7 @@ import (
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // The service named "dead" has no identity, and never acknowledges a commit.
@@ -48,7 +49,7 @@ func TestOwnWatermarkWaitsOnlyForItsOwnWork(t *testing.T) {
 
 	services["dead"].stuck.Store(true)
 	stuck := submit("dead")
-	s.eventually("each watermark passes the stuck transaction, or is reported as held", func() bool {
+	testkit.Await(s.t, "each watermark passes the stuck transaction, or is reported as held", func() bool {
 		submit("own", "released", "mixed")
 		settled := func(name string) bool { return *services[name].below.Load() > stuck || held(name).Behind > 0 }
 		return settled("own") && settled("released")
@@ -67,7 +68,7 @@ func TestOwnWatermarkWaitsOnlyForItsOwnWork(t *testing.T) {
 
 	services["own"].stuck.Store(true)
 	ownStuck := submit("own")
-	s.eventually("its own work holds a service back", func() bool {
+	testkit.Await(s.t, "its own work holds a service back", func() bool {
 		submit("own")
 		submit("released")
 		return held("own").WaitsAt == "own"
@@ -78,7 +79,7 @@ func TestOwnWatermarkWaitsOnlyForItsOwnWork(t *testing.T) {
 
 	services["own"].stuck.Store(false)
 	services["dead"].stuck.Store(false)
-	s.eventually("nothing is held", func() bool {
+	testkit.Await(s.t, "nothing is held", func() bool {
 		submit("own", "released")
 		return held("own").Behind+held("released").Behind == 0
 	})

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // narrowService allows one concurrent call for each kind of action. A call with the payload "block" occupies that slot
@@ -48,7 +49,7 @@ func (n *narrowService) call(action, payload string) string {
 	id := n.submit(wire.Submission{Wait: wire.WaitNone, Operations: []wire.Operation{{Service: "shop", Action: action, Payload: []byte(`"` + payload + `"`)}}}).ID
 	n.await(id, "acting")
 	if payload == "block" { // wait until the call has the slot, or a later call could overtake it
-		n.eventually("the slot is occupied", func() bool {
+		testkit.Await(n.t, "the slot is occupied", func() bool {
 			n.mu.Lock()
 			defer n.mu.Unlock()
 			return slices.Contains(n.got, "/"+action+` "block"`)
@@ -59,7 +60,7 @@ func (n *narrowService) call(action, payload string) string {
 
 func (n *narrowService) await(id string, state wire.BranchState) {
 	n.t.Helper()
-	n.eventually("the action is "+string(state), func() bool {
+	testkit.Await(n.t, "the action is "+string(state), func() bool {
 		t, err := n.driver.Transaction(n.t.Context(), id)
 		return err == nil && t.Branches[0].State == state
 	})

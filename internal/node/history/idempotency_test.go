@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func orderKey(number uint64) string { return "order/" + strconv.FormatUint(number, 10) }
@@ -17,13 +18,13 @@ func (f *fixture) addKeyed(first, last uint64) {
 		r.Transaction.Owner, r.Transaction.IdempotencyKey, r.HoldsKey = "shop", orderKey(n), r.Transaction.Abort == nil
 		f.Add(0, n, r.ArchivedMs, source{r})
 	}
-	must(f.t, f.Flush(f.t.Context()))
+	testkit.NoError(f.t, f.Flush(f.t.Context()))
 }
 
 func (f *fixture) findKey(owner, key string) KeyLookup {
 	f.t.Helper()
 	found, err := f.FindKey(f.t.Context(), 0, owner, key)
-	must(f.t, err)
+	testkit.NoError(f.t, err)
 	return found
 }
 
@@ -49,7 +50,7 @@ func TestKeysSurviveRestartsAndDamagedIndexes(t *testing.T) {
 	f.wantHolders("after a restart", 1, 350)
 	f.restart(func() {
 		indexes := f.files(indexSuffix)
-		must(t, os.Remove(indexes[0]))
+		testkit.NoError(t, os.Remove(indexes[0]))
 		edit(t, indexes[1], func(b []byte) []byte {
 			b[len(b)-pageSize] ^= 1 // in the table of holders
 			return b

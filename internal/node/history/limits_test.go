@@ -6,6 +6,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestAPageIsLimitedInBytes(t *testing.T) {
@@ -17,7 +18,7 @@ func TestAPageIsLimitedInBytes(t *testing.T) {
 		r.Transaction.Abort = &wire.Abort{Reason: reason.VotedNo, Message: strings.Repeat("x", recordBytes)}
 		f.Add(0, n, r.ArchivedMs, source{r})
 	}
-	must(t, f.Flush(t.Context()))
+	testkit.NoError(t, f.Flush(t.Context()))
 	if ids, pages := f.searchAll(wire.SearchQuery{}, 1000); len(ids) != records || pages != 2 {
 		t.Errorf("got %d records in %d pages, want %d in 2", len(ids), pages, records)
 	}

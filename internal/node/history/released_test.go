@@ -7,14 +7,15 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // Commit d9ccf9b wrote the samples 1 to 130 of shard 0: a sealed segment with its index, and an open one.
 func TestReleasedArchiveIsReadAndContinued(t *testing.T) {
 	f := open(t, nil)
 	f.restart(func() {
-		must(t, os.RemoveAll(f.config.Data))
-		must(t, os.CopyFS(f.config.Data, os.DirFS("testdata/d9ccf9b")))
+		testkit.NoError(t, os.RemoveAll(f.config.Data))
+		testkit.NoError(t, os.CopyFS(f.config.Data, os.DirFS("testdata/d9ccf9b")))
 	})
 	f.lacks(130)
 	f.add(0, 131, 210)
@@ -35,8 +36,8 @@ func TestReleasedArchiveIsReadAndContinued(t *testing.T) {
 func TestReleasedArchiveKeepsItsKeys(t *testing.T) {
 	f := open(t, nil)
 	f.restart(func() {
-		must(t, os.RemoveAll(f.config.Data))
-		must(t, os.CopyFS(f.config.Data, os.DirFS("testdata/386d762")))
+		testkit.NoError(t, os.RemoveAll(f.config.Data))
+		testkit.NoError(t, os.CopyFS(f.config.Data, os.DirFS("testdata/386d762")))
 	})
 	f.wantHolders("as released", 1, 130)
 	f.addKeyed(131, 210)
@@ -47,8 +48,8 @@ func TestReleasedArchiveKeepsItsKeys(t *testing.T) {
 func TestReleasedArchiveKeepsDigestsAndReadyTimes(t *testing.T) {
 	f := open(t, nil)
 	f.restart(func() {
-		must(t, os.RemoveAll(f.config.Data))
-		must(t, os.CopyFS(f.config.Data, os.DirFS("testdata/8260a213")))
+		testkit.NoError(t, os.RemoveAll(f.config.Data))
+		testkit.NoError(t, os.CopyFS(f.config.Data, os.DirFS("testdata/8260a213")))
 	})
 	holder := f.findKey("shop", orderKey(2)).Holder
 	if holder == nil || holder.Digest != [WorkBytes]byte{2} || !holder.Transaction.Ready.Equal(sample(0, 2).Transaction.Ended) {
@@ -60,13 +61,13 @@ func TestReleasedArchiveKeepsDigestsAndReadyTimes(t *testing.T) {
 func TestReleasedArchiveKeepsRefusalCodes(t *testing.T) {
 	f := open(t, nil)
 	f.restart(func() {
-		must(t, os.RemoveAll(f.config.Data))
-		must(t, os.CopyFS(f.config.Data, os.DirFS("testdata/693effde")))
+		testkit.NoError(t, os.RemoveAll(f.config.Data))
+		testkit.NoError(t, os.CopyFS(f.config.Data, os.DirFS("testdata/693effde")))
 	})
 	want := *sample(0, 5).Transaction.Abort
 	want.Code = "sold_out"
 	got, _, err := f.Get(t.Context(), 0, sample(0, 5).ID)
-	must(t, err)
+	testkit.NoError(t, err)
 	if got == nil || *got.Transaction.Abort != want {
 		t.Errorf("record = %+v, want the abort %+v", got, want)
 	}
@@ -76,13 +77,13 @@ func TestReleasedArchiveKeepsRefusalCodes(t *testing.T) {
 func TestReleasedArchiveKeepsRefusalPositions(t *testing.T) {
 	f := open(t, nil)
 	f.restart(func() {
-		must(t, os.RemoveAll(f.config.Data))
-		must(t, os.CopyFS(f.config.Data, os.DirFS("testdata/57de110f")))
+		testkit.NoError(t, os.RemoveAll(f.config.Data))
+		testkit.NoError(t, os.CopyFS(f.config.Data, os.DirFS("testdata/57de110f")))
 	})
 	want := *sample(0, 5).Transaction.Abort
 	want.Code, want.Position = "sold_out", 2
 	got, _, err := f.Get(t.Context(), 0, sample(0, 5).ID)
-	must(t, err)
+	testkit.NoError(t, err)
 	if got == nil || *got.Transaction.Abort != want {
 		t.Errorf("record = %+v, want the abort %+v", got, want)
 	}

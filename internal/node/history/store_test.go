@@ -21,6 +21,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -106,14 +107,7 @@ func (f *fixture) add(shard uint32, first, last uint64) {
 		r := sample(shard, n)
 		f.Add(shard, n, r.ArchivedMs, source{r})
 	}
-	must(f.t, f.Flush(f.t.Context()))
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.NoError(f.t, f.Flush(f.t.Context()))
 }
 
 // missing returns the numbers up to last that Get does not find in shard 0. It checks that the others are
@@ -123,7 +117,7 @@ func (f *fixture) missing(last uint64) (ranges []Range) {
 	for n := uint64(1); n <= last; n++ {
 		want := sample(0, n)
 		got, lacks, err := f.Get(f.t.Context(), 0, want.ID)
-		must(f.t, err)
+		testkit.NoError(f.t, err)
 		if got != nil {
 			if !reflect.DeepEqual(got, want) {
 				f.t.Fatalf("got %+v, want %+v", got, want)
@@ -153,12 +147,12 @@ func (f *fixture) lacks(last uint64, want ...Range) {
 // files returns the files of shard 0 with a suffix, oldest first.
 func (f *fixture) files(suffix string) []string {
 	names, err := filepath.Glob(filepath.Join(f.shardDir(0), "*"+suffix))
-	must(f.t, err)
+	testkit.NoError(f.t, err)
 	return names
 }
 
 func (f *fixture) bytesOnDisk() (total uint64) {
-	must(f.t, filepath.WalkDir(f.config.Data, func(_ string, e fs.DirEntry, err error) error {
+	testkit.NoError(f.t, filepath.WalkDir(f.config.Data, func(_ string, e fs.DirEntry, err error) error {
 		if err != nil || e.IsDir() || e.Name() == floorName {
 			return err
 		}
@@ -177,7 +171,7 @@ func (f *fixture) fillFrom(other *fixture) {
 	for _, gap := range slices.Backward(f.Holdings()[0].Missing) {
 		for wanted, ok := other.Holdings()[0].Newest(gap); ok && wanted.First <= wanted.Last; {
 			records, err := other.Read(f.t.Context(), 0, wanted)
-			must(f.t, errors.Join(err, f.Fill(0, wanted.First, records)))
+			testkit.NoError(f.t, errors.Join(err, f.Fill(0, wanted.First, records)))
 			wanted.First += uint64(len(records))
 		}
 	}
@@ -257,9 +251,9 @@ func (f *fixture) searchAll(q wire.SearchQuery, size int) (ids []string, pages i
 	f.t.Helper()
 	for q.PageSize = size; pages == 0 || q.PageToken != ""; pages++ {
 		filter, err := NewFilter(q, time.Now())
-		must(f.t, err)
+		testkit.NoError(f.t, err)
 		part, err := f.Search(f.t.Context(), 0, filter)
-		must(f.t, err)
+		testkit.NoError(f.t, err)
 		if len(part.Transactions) > size || part.Through != "" && part.Through == q.PageToken {
 			f.t.Fatalf("a page of %d from %q through %q", len(part.Transactions), q.PageToken, part.Through)
 		}
@@ -415,7 +409,7 @@ func TestABurstIsQueuedButAStallBecomesAGap(t *testing.T) {
 		f.Add(0, n, startMs+1000*n, source{sample(0, n)})
 	}
 	close(block.release)
-	must(t, f.Flush(t.Context()))
+	testkit.NoError(t, f.Flush(t.Context()))
 	if s := f.Status(); len(s.Gaps) != 1 || s.Gaps[0].Records != 10 || s.Records != burst || f.Counts().Dropped != 10 {
 		t.Errorf("status = %+v, counts = %+v; want one gap of 10 dropped records", s, f.Counts())
 	}
@@ -424,7 +418,7 @@ func TestABurstIsQueuedButAStallBecomesAGap(t *testing.T) {
 func TestPanicIsContained(t *testing.T) {
 	f := open(t, nil)
 	f.Add(0, 1, startMs+1000, source{nil})
-	must(t, f.Flush(t.Context()))
+	testkit.NoError(t, f.Flush(t.Context()))
 	f.add(0, 2, 5)
 	f.lacks(5, Range{1, 1})
 }
@@ -466,7 +460,7 @@ func TestExportWaitsWhileTheDiskIsFull(t *testing.T) {
 			f.change(f.maintain)
 			for _, next := range []uint64{0, 20} {
 				part, err := f.Export(t.Context(), 0, next, 1000, MaxPageBytes)
-				must(t, err)
+				testkit.NoError(t, err)
 				waits := part.Next == next && part.Skipped == nil && len(part.History.Gaps) == 1 && part.History.Gaps[0].Refilling
 				if waits != inCluster || !waits && part.Next != 51 {
 					t.Errorf("from %d: %+v", next, part)
@@ -478,12 +472,12 @@ func TestExportWaitsWhileTheDiskIsFull(t *testing.T) {
 
 func TestRecoversFromWriteFailure(t *testing.T) {
 	f := open(t, nil)
-	must(t, errors.Join(os.MkdirAll(f.dir, dirMode), os.WriteFile(f.shardDir(0), nil, fileMode))) // in place of the directory
+	testkit.NoError(t, errors.Join(os.MkdirAll(f.dir, dirMode), os.WriteFile(f.shardDir(0), nil, fileMode))) // in place of the directory
 	f.add(0, 1, 20)
 	if f.change(f.maintain); f.Status().Failure == "" || f.Counts().Dropped != 20 {
 		t.Errorf("status = %+v, want a failure and 20 dropped records", f.Status())
 	}
-	must(t, os.Remove(f.shardDir(0)))
+	testkit.NoError(t, os.Remove(f.shardDir(0)))
 	if f.change(f.maintain); f.Status().Failure != "" {
 		t.Error(f.Status().Failure)
 	}
@@ -494,7 +488,7 @@ func TestRecoversFromWriteFailure(t *testing.T) {
 func edit(t *testing.T, name string, change func([]byte) []byte) {
 	t.Helper()
 	content, err := os.ReadFile(name)
-	must(t, errors.Join(err, os.WriteFile(name, change(content), fileMode)))
+	testkit.NoError(t, errors.Join(err, os.WriteFile(name, change(content), fileMode)))
 }
 
 func TestDamagedFilesAreDetectedAndRepaired(t *testing.T) {
@@ -525,7 +519,7 @@ func TestDamagedFilesAreDetectedAndRepaired(t *testing.T) {
 				file := f.files(c.suffix)[c.file]
 				damage := func() {
 					if c.change == nil {
-						must(t, os.Remove(file))
+						testkit.NoError(t, os.Remove(file))
 					} else {
 						edit(t, file, c.change)
 					}
@@ -546,7 +540,7 @@ func TestDamagedFilesAreDetectedAndRepaired(t *testing.T) {
 					t.Errorf("%d records are lost: %+v", lost, s)
 				}
 				f.fillFrom(full)
-				f.restart(func() { must(t, os.RemoveAll(filepath.Join(f.root(), damagedName))) })
+				f.restart(func() { testkit.NoError(t, os.RemoveAll(filepath.Join(f.root(), damagedName))) })
 				if f.lacks(350); f.Status().Damaged != "" {
 					t.Error("the damage is still reported")
 				}

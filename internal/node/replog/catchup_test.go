@@ -13,6 +13,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // installSnapshotRPC is the first byte of the Raft library's request that carries a snapshot.
@@ -78,7 +80,7 @@ func TestFollowerContinuesFromASnapshotThatWasOvertaken(t *testing.T) {
 	if err := lead.group().AddLearner(far.id); err != nil {
 		t.Fatal(err)
 	}
-	c.await("a snapshot is on its way", func() bool { return gate.sent.Load() > 0 })
+	testkit.Await(c.t, "a snapshot is on its way", func() bool { return gate.sent.Load() > 0 })
 	for range 3 {
 		logAndSnapshot()
 	}
@@ -87,7 +89,7 @@ func TestFollowerContinuesFromASnapshotThatWasOvertaken(t *testing.T) {
 	if sent := gate.sent.Load(); sent != 1 {
 		t.Errorf("%d snapshots were sent, want 1", sent)
 	}
-	c.await("the leader truncates its log again", func() bool {
+	testkit.Await(c.t, "the leader truncates its log again", func() bool {
 		before := lead.group().Stats().LastIndex
 		logAndSnapshot()
 		return lead.group().Stats().FirstIndex > before

@@ -11,6 +11,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // wires is an in-memory network between the logs of a test's nodes. A cut node is partitioned
@@ -191,21 +193,11 @@ func (c *testCluster) stop(n *testNode) {
 	c.wires.disconnect(n.id)
 }
 
-func (c *testCluster) await(what string, ok func() bool) {
-	c.t.Helper()
-	for deadline := time.Now().Add(time.Minute); !ok(); { // a vote is synced, and disks may be busy
-		if time.Now().After(deadline) {
-			c.t.Fatal("timed out waiting for: ", what)
-		}
-		time.Sleep(2 * time.Millisecond)
-	}
-}
-
 // leader waits for a leader among the nodes that run and are not cut off.
 func (c *testCluster) leader() *testNode {
 	c.t.Helper()
 	var found *testNode
-	c.await("a leader", func() bool {
+	testkit.Await(c.t, "a leader", func() bool {
 		for _, n := range c.nodes {
 			if n.log != nil && !c.isCut(n) && n.group().Leader() == n.id && n.log.groups[0].currentLeadership().Leading {
 				found = n
@@ -226,7 +218,7 @@ func (c *testCluster) isCut(n *testNode) bool {
 // append proposes data to the current leader, retrying until it is acknowledged.
 func (c *testCluster) append(data string) {
 	c.t.Helper()
-	c.await("append "+data, func() bool {
+	testkit.Await(c.t, "append "+data, func() bool {
 		done := make(chan error, 1)
 		c.leader().group().Propose([]byte(data), func(err error) { done <- err })
 		return <-done == nil
@@ -238,7 +230,9 @@ func (c *testCluster) append(data string) {
 func (c *testCluster) settled(want []string, nodes ...*testNode) {
 	c.t.Helper()
 	for _, n := range nodes {
-		c.await(fmt.Sprintf("%s has the stream of %d", n.id, len(want)), func() bool { return slices.Equal(slices.Compact(slices.Clone(n.rec.stream())), want) })
+		testkit.Await(c.t, fmt.Sprintf("%s has the stream of %d", n.id, len(want)), func() bool {
+			return slices.Equal(slices.Compact(slices.Clone(n.rec.stream())), want)
+		})
 	}
 }
 
@@ -263,7 +257,7 @@ func TestReplicationSurvivesFailoverAndRestarts(t *testing.T) {
 	}
 	c.wires.isolate(old.id, false)
 	c.settled(want, c.nodes...)
-	c.await("a snapshot on the old leader", func() bool { return old.group().Stats().SnapshotIndex > 0 })
+	testkit.Await(c.t, "a snapshot on the old leader", func() bool { return old.group().Stats().SnapshotIndex > 0 })
 	if id := old.log.Identity().Member; id != old.id {
 		t.Error(id)
 	}
@@ -277,7 +271,7 @@ func TestReplicationSurvivesFailoverAndRestarts(t *testing.T) {
 	}
 	lead := c.leader()
 	to := c.nodes[(slices.Index(c.nodes, lead)+1)%3]
-	c.await("the transfer", func() bool { // a node that has just lost leadership may reject the transfer
+	testkit.Await(c.t, "the transfer", func() bool { // a node that has just lost leadership may reject the transfer
 		if now := c.leader(); now != to {
 			_ = now.group().Transfer(to.id)
 			return false
@@ -329,13 +323,13 @@ func TestGrowAndReplaceNode(t *testing.T) {
 		if m := n.group().Members(); m != nil {
 			t.Fatal(m)
 		}
-		c.await(name+" learns", func() bool { return c.leader().group().AddLearner(n.id) == nil })
+		testkit.Await(c.t, name+" learns", func() bool { return c.leader().group().AddLearner(n.id) == nil })
 		c.settled(want, n)
-		c.await(name+" votes", func() bool { return c.leader().group().Promote(n.id) == nil })
+		testkit.Await(c.t, name+" votes", func() bool { return c.leader().group().Promote(n.id) == nil })
 		add(3)
 	}
 	first := c.nodes[0]
-	c.await("the first is removed", func() bool {
+	testkit.Await(c.t, "the first is removed", func() bool {
 		lead := c.leader()
 		if lead == first {
 			_ = lead.group().Transfer(c.nodes[1].id) // retried if rejected
@@ -343,7 +337,7 @@ func TestGrowAndReplaceNode(t *testing.T) {
 		}
 		return lead.group().Remove(first.id) == nil
 	})
-	c.await("three voters", func() bool { return len(c.leader().group().Members()) == 3 })
+	testkit.Await(c.t, "three voters", func() bool { return len(c.leader().group().Members()) == 3 })
 	c.stop(first)
 	add(5)
 	c.settled(want, c.nodes[1:]...)

@@ -5,6 +5,8 @@ import (
 	"net"
 	"testing"
 	"time"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestRoundTripIsThatOfTheNearestQuorum(t *testing.T) {
@@ -51,5 +53,5 @@ func (c farConn) Write(p []byte) (int, error) {
 
 func TestLeaderMeasuresItsRoundTrip(t *testing.T) {
 	c := newTestCluster(t, 3, func(cfg *Config) { cfg.Peers = farNode{cfg.Peers.(wiredNode)} })
-	c.await("the round trip includes the delay", func() bool { return c.leader().group().RoundTrip() >= farDelay })
+	testkit.Await(c.t, "the round trip includes the delay", func() bool { return c.leader().group().RoundTrip() >= farDelay })
 }

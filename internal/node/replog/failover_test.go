@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // newManualCluster starts a cluster of voters whose election timeout never expires during a test.
@@ -24,7 +26,7 @@ func (c *testCluster) elect(n *testNode) {
 // awaitLeader waits until all running nodes follow n and have its whole log.
 func (c *testCluster) awaitLeader(n *testNode) {
 	c.t.Helper()
-	c.await(n.id+" leads", func() bool {
+	testkit.Await(c.t, n.id+" leads", func() bool {
 		want, _ := n.log.groups[0].position()
 		return want.LastTerm == want.Term && !slices.ContainsFunc(c.nodes, func(o *testNode) bool {
 			if o.log == nil {
@@ -131,7 +133,7 @@ func TestFailoverRecoversFromLostElection(t *testing.T) {
 	if !c.campaign(behind, dead, ahead) {
 		t.Fatal("the voter withdrew its support")
 	}
-	c.await("the vote is rejected", func() bool { return ahead.log.groups[0].raft.CurrentTerm() > candidacy.Term })
+	testkit.Await(c.t, "the vote is rejected", func() bool { return ahead.log.groups[0].raft.CurrentTerm() > candidacy.Term })
 	if !c.campaign(ahead, dead, behind) {
 		t.Fatal("no second election")
 	}

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // A heartbeat gets a response while the library's main goroutine is busy, but only that goroutine may change
@@ -46,7 +48,7 @@ func TestHeartbeatLeavesStateToMainGoroutine(t *testing.T) {
 		t.Errorf("the term became %d while the main goroutine was busy, want 1", term)
 	}
 	unblock()
-	c.await("the heartbeat is processed", func() bool { return g.raft.CurrentTerm() == 7 && g.Leader() == from.id })
+	testkit.Await(c.t, "the heartbeat is processed", func() bool { return g.raft.CurrentTerm() == 7 && g.Leader() == from.id })
 	if r := heartbeat(6); r.Success || r.Term != 7 {
 		t.Errorf("the response to an older leader is %+v", r)
 	}

@@ -16,6 +16,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestProposeAppliesInOrderAndSurvivesRestart(t *testing.T) {
@@ -332,7 +334,7 @@ func TestProposeFailsOnANonLeader(t *testing.T) {
 	alone := c.nodes[0]
 	c.stop(c.nodes[1])
 	c.stop(c.nodes[2])
-	c.await("the node is not the leader", func() bool { return alone.log.groups[0].raft.State() != raft.Leader })
+	testkit.Await(c.t, "the node is not the leader", func() bool { return alone.log.groups[0].raft.State() != raft.Leader })
 	if err := propose(alone.group(), "x"); !errors.Is(err, ErrNotAppended) {
 		t.Errorf("without a leader: %v", err)
 	}

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // vote sends a RequestVote RPC and reports whether the vote was granted.
@@ -119,12 +121,12 @@ func TestSimultaneousElectionsYieldOneLeaderPerTerm(t *testing.T) {
 				})
 			}
 		}
-		c.await("another term", func() bool { return c.leader().log.groups[0].raft.CurrentTerm() > term })
+		testkit.Await(c.t, "another term", func() bool { return c.leader().log.groups[0].raft.CurrentTerm() > term })
 	}
 	end()
 	c.append("last")
 	for _, n := range c.nodes {
-		c.await(n.id+" has everything that was acknowledged", func() bool {
+		testkit.Await(c.t, n.id+" has everything that was acknowledged", func() bool {
 			stream := n.rec.stream()
 			return slices.Contains(stream, "last") && !slices.ContainsFunc(acknowledged, func(a string) bool { return !slices.Contains(stream, a) })
 		})

@@ -19,6 +19,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/node/server/rest"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 type responseLine struct {
@@ -137,7 +138,7 @@ func TestLargeBatchIsReadToItsEnd(t *testing.T) {
 		"rejected":       {"text/plain", maxDrainBytes - 1, "UNSUPPORTED_MEDIA"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			conn := orPanic(net.Dial("tcp", strings.TrimPrefix(base, "http://")))
+			conn := testkit.Must(net.Dial("tcp", strings.TrimPrefix(base, "http://")))
 			defer conn.Close()
 			_ = conn.SetDeadline(time.Now().Add(time.Minute))
 			if _, err := fmt.Fprintf(conn, "POST /v1/transactions:batch HTTP/1.0\r\nHost: localhost\r\nContent-Type: %s\r\nContent-Length: %d\r\n\r\n%s",
@@ -193,7 +194,7 @@ func TestSlowBatchLineDelaysNoOther(t *testing.T) {
 	base, _ := serve(t, newServer(t, f, Limits{RequestTimeout: 5 * time.Minute}))
 	client := &http.Client{Transport: &http.Transport{}}
 	defer client.CloseIdleConnections()
-	request := orPanic(http.NewRequestWithContext(testContext(t), http.MethodPost, base+"/v1/transactions:batch", strings.NewReader(lineFor("slow", "")+lineFor("fast", ""))))
+	request := testkit.Must(http.NewRequestWithContext(testContext(t), http.MethodPost, base+"/v1/transactions:batch", strings.NewReader(lineFor("slow", "")+lineFor("fast", ""))))
 	response, err := client.Do(request)
 	if err != nil {
 		t.Fatal(err)
@@ -204,7 +205,7 @@ func TestSlowBatchLineDelaysNoOther(t *testing.T) {
 		t.Errorf("the first response is %s: %v", text, err)
 	}
 	_ = response.Body.Close()
-	if whole := orPanic(client.Post(request.URL.String(), rest.LinesContentType, strings.NewReader(lineFor("fast", "")))); whole.Body.Close() != nil || whole.ContentLength >= 0 { //nolint:bodyclose // closed in the condition
+	if whole := testkit.Must(client.Post(request.URL.String(), rest.LinesContentType, strings.NewReader(lineFor("fast", "")))); whole.Body.Close() != nil || whole.ContentLength >= 0 { //nolint:bodyclose // closed in the condition
 		t.Error("a response that is ready at once has a Content-Length, as if a proxy had buffered it")
 	}
 	if err := <-released; !errors.Is(err, context.Canceled) {

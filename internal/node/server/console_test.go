@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func browse(s *Server, path, accept string) *httptest.ResponseRecorder {
@@ -24,7 +25,7 @@ func browse(s *Server, path, accept string) *httptest.ResponseRecorder {
 func TestConsoleCanBeTurnedOff(t *testing.T) {
 	for off, want := range map[bool][3]int{false: {303, 200, 404}, true: {404, 404, 404}} {
 		reg := prometheus.NewRegistry()
-		s := orPanic(New(Config{Coordinator: &fake{}, Registerer: reg, Gatherer: reg, NoConsole: off}))
+		s := testkit.Must(New(Config{Coordinator: &fake{}, Registerer: reg, Gatherer: reg, NoConsole: off}))
 		t.Cleanup(s.Close)
 		if got := [3]int{browse(s, "/", "text/html").Code, browse(s, "/console/", "*/*").Code, browse(s, "/", "*/*").Code}; got != want {
 			t.Errorf("off %t: %v, want %v", off, got, want)

@@ -27,6 +27,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/auth/login/jwttest"
 	"github.com/assent-tx/assent/internal/node/auth/pki"
 	"github.com/assent-tx/assent/internal/node/server/rest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // roleOf lists the test identities. Each logs in with a token, a certificate or a JWT.
@@ -68,13 +69,6 @@ func wantAtGate(t *testing.T, request, who string) int {
 	return 0
 }
 
-func orPanic[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
-
 // withLogins is a server that requires authentication.
 type withLogins struct {
 	*Server
@@ -85,7 +79,7 @@ type withLogins struct {
 }
 
 func newWithLogins(t *testing.T, c Coordinator, logins Logins) *withLogins {
-	s := &withLogins{bearer: map[string]string{}, authority: orPanic(pki.NewAuthority("test", time.Now())), sso: jwttest.Start(t)}
+	s := &withLogins{bearer: map[string]string{}, authority: testkit.Must(pki.NewAuthority("test", time.Now())), sso: jwttest.Start(t)}
 	identities, rules := "identities:\n", ""
 	add := func(name string, roles ...string) {
 		token, hash := login.NewToken()
@@ -104,8 +98,8 @@ func newWithLogins(t *testing.T, c Coordinator, logins Logins) *withLogins {
 		t.Fatal(err)
 	}
 	log, reg, own := slog.New(slog.DiscardHandler), prometheus.NewRegistry(), certify(s.authority, time.Hour, "127.0.0.1")
-	logins.Identities = orPanic(login.Open(file, log))
-	s.Server = orPanic(New(Config{
+	logins.Identities = testkit.Must(login.Open(file, log))
+	s.Server = testkit.Must(New(Config{
 		Coordinator: c, ClusterID: func() string { return theCluster().ID }, Registerer: reg, Gatherer: reg, Logger: log, Logins: logins, Trail: &s.lines,
 		TLS: &TLS{Certificate: func() *tls.Certificate { return own }, ClientAuthorities: s.authority.Pool},
 	}))
@@ -114,7 +108,7 @@ func newWithLogins(t *testing.T, c Coordinator, logins Logins) *withLogins {
 }
 
 func certify(by *pki.Authority, lifetime time.Duration, name string) *tls.Certificate {
-	return new(orPanic(orPanic(by.Issue(pki.Server|pki.Client, time.Now(), lifetime, name)).TLS()))
+	return new(testkit.Must(testkit.Must(by.Issue(pki.Server|pki.Client, time.Now(), lifetime, name)).TLS()))
 }
 
 // expect sends a request such as "GET /v1/locks", checks the status and returns the body.
@@ -140,7 +134,7 @@ func (s *withLogins) clientTLS(cert *tls.Certificate) *tls.Config {
 }
 
 func dialWithTLS(t *testing.T, address string, config *tls.Config) *grpc.ClientConn {
-	conn := orPanic(grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(credentials.NewTLS(config))))
+	conn := testkit.Must(grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(credentials.NewTLS(config))))
 	t.Cleanup(func() { _ = conn.Close() })
 	return conn
 }
@@ -151,7 +145,7 @@ func callAtGate(t *testing.T, conn *grpc.ClientConn, method, authorization strin
 	if authorization != "" {
 		ctx = metadata.AppendToOutgoingContext(ctx, "authorization", authorization)
 	}
-	stream := orPanic(conn.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, method))
+	stream := testkit.Must(conn.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, method))
 	if message {
 		_ = errors.Join(stream.SendMsg(&emptypb.Empty{}), stream.CloseSend()) // errors show in the status
 	}
@@ -188,7 +182,7 @@ func TestEveryRouteEnforcesItsRoles(t *testing.T) {
 		{"wrong", "token beside a certificate", "Bearer x", certify(s.authority, time.Hour, "admin.example")},
 		{"wrong", "expired jwt", "Bearer " + s.sso.Sign(map[string]any{"sub": "admin", "exp": 1}), nil},
 		{"wrong", "expired certificate", "", certify(s.authority, -time.Hour, "admin.example")},
-		{"wrong", "authority", "", certify(orPanic(pki.NewAuthority("test", time.Now())), time.Hour, "admin.example")},
+		{"wrong", "authority", "", certify(testkit.Must(pki.NewAuthority("test", time.Now())), time.Hour, "admin.example")},
 	}
 	for who := range roleOf {
 		all = append(all, credential{who, "token", s.bearer[who], nil}, credential{who, "certificate", "", certify(s.authority, time.Hour, who+".example")},
@@ -204,7 +198,7 @@ func TestEveryRouteEnforcesItsRoles(t *testing.T) {
 					verbs = append(verbs, http.MethodHead)
 				}
 				for _, verb := range verbs {
-					req := orPanic(http.NewRequest(verb, base+somePath.Replace(m.pattern), nil))
+					req := testkit.Must(http.NewRequest(verb, base+somePath.Replace(m.pattern), nil))
 					if c.authorization != "" {
 						req.Header.Set("Authorization", c.authorization)
 					}
@@ -212,7 +206,7 @@ func TestEveryRouteEnforcesItsRoles(t *testing.T) {
 					if err != nil {
 						t.Fatal(err)
 					}
-					body, got := orPanic(io.ReadAll(answer.Body)), answer.StatusCode
+					body, got := testkit.Must(io.ReadAll(answer.Body)), answer.StatusCode
 					_ = answer.Body.Close()
 					if got == http.StatusOK || got == http.StatusBadRequest { // for lack of a body
 						got = 0
@@ -253,7 +247,7 @@ func TestRejectionDoesNotWaitForTheBody(t *testing.T) {
 	s := newWithLogins(t, &fake{}, Logins{})
 	s.http.ReadTimeout = 0
 	base, _ := serve(t, s.Server)
-	conn := orPanic(tls.Dial("tcp", strings.TrimPrefix(base, "http://"), s.clientTLS(nil)))
+	conn := testkit.Must(tls.Dial("tcp", strings.TrimPrefix(base, "http://"), s.clientTLS(nil)))
 	defer conn.Close()
 	_ = conn.SetDeadline(time.Now().Add(time.Minute))
 	fmt.Fprintf(conn, "POST /v1/transactions HTTP/1.1\r\nHost: localhost\r\nAuthorization: %s\r\nContent-Length: 100\r\n\r\n", s.bearer["read"])

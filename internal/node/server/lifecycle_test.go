@@ -19,6 +19,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/server/rest"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // waiting simulates a coordinator that never decides: it returns the current state when the
@@ -154,10 +155,10 @@ func TestStalledBodyGetsAResponse(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			url, _ := serve(t, newServer(t, &fake{}, Limits{ReadTimeout: 50 * time.Millisecond}))
-			conn := orPanic(net.Dial("tcp", strings.TrimPrefix(url, "http://")))
+			conn := testkit.Must(net.Dial("tcp", strings.TrimPrefix(url, "http://")))
 			defer conn.Close()
 			_ = conn.SetDeadline(time.Now().Add(20 * time.Second))
-			orPanic(fmt.Fprintf(conn, "%s HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000\r\n\r\n%s", c.route, c.body))
+			testkit.Must(fmt.Fprintf(conn, "%s HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000\r\n\r\n%s", c.route, c.body))
 			if response, err := io.ReadAll(conn); err != nil || !strings.Contains(string(response), c.want) {
 				t.Errorf("got %q, %v; want %s and a closed connection", response, err, c.want)
 			}

@@ -20,17 +20,8 @@ import (
 	assentv1 "github.com/assent-tx/assent/api/assent/v1"
 	"github.com/assent-tx/assent/internal/node/server/rest"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
-
-// until polls until the condition holds, or fails the test.
-func until(t *testing.T, what string, reached func() bool) {
-	t.Helper()
-	for end := time.Now().Add(20 * time.Second); !reached(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("timed out waiting until %s", what)
-		}
-	}
-}
 
 // stuck requests a page and never reads the response.
 func stuck(t *testing.T, url string) net.Conn {
@@ -81,7 +72,7 @@ func TestSlowReadersHoldBoundedMemory(t *testing.T) {
 	s := newServer(t, f, Limits{MaxAnswerBytesInFlight: 20 * mib, WriteTimeout: time.Hour})
 	url, address := serve(t, s)
 	slow := []net.Conn{stuck(t, url), stuck(t, url)}
-	until(t, "two responses are in flight", func() bool { return s.responses.readBytes.Load() > 18*mib })
+	testkit.Await(t, "two responses are in flight", func() bool { return s.responses.readBytes.Load() > 18*mib })
 
 	code, body := get(t, url+"/v1/transactions", rest.TimeoutHeader, "16s")
 	if code != http.StatusTooManyRequests || !strings.Contains(body, "OVERLOADED") || !strings.Contains(body, "page_size") {
@@ -100,13 +91,13 @@ func TestSlowReadersHoldBoundedMemory(t *testing.T) {
 		code, body := get(t, url+"/v1/transactions")
 		third <- fmt.Sprint(code, len(body) > 9*mib)
 	}()
-	until(t, "a page is fetched", func() bool { return pages.Load() > before })
+	testkit.Await(t, "a page is fetched", func() bool { return pages.Load() > before })
 	_ = slow[0].Close()
 	if got := <-third; got != "200 true" {
 		t.Errorf("the waiting request got %s, want 200 true", got)
 	}
 	_ = slow[1].Close()
-	until(t, "all reserved bytes are released", func() bool { return s.responses.readBytes.Load() == 0 })
+	testkit.Await(t, "all reserved bytes are released", func() bool { return s.responses.readBytes.Load() == 0 })
 
 	// The same holds for gRPC, which sends responses after the handler has returned.
 	f.list = func(wire.ListQuery) wire.TransactionPage {
@@ -127,7 +118,7 @@ func TestSlowReadersHoldBoundedMemory(t *testing.T) {
 	for range calls {
 		go func() { ended <- list(ctx, conn) }()
 	}
-	until(t, "there is no room for another response", func() bool { return s.responses.readBytes.Load() > 18*mib })
+	testkit.Await(t, "there is no room for another response", func() bool { return s.responses.readBytes.Load() > 18*mib })
 	soon, stop := context.WithTimeout(ctx, 4*time.Second)
 	defer stop()
 	open := make(chan struct{})
@@ -141,7 +132,7 @@ func TestSlowReadersHoldBoundedMemory(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	until(t, "all reserved bytes are released", func() bool { return s.responses.readBytes.Load() == 0 })
+	testkit.Await(t, "all reserved bytes are released", func() bool { return s.responses.readBytes.Load() == 0 })
 }
 
 // dialSlowly connects a client that reads only once the gate is open.
@@ -192,8 +183,8 @@ func TestStuckReadersAreCutOff(t *testing.T) {
 			_, _ = assentv1.NewTransactionServiceClient(conn).ListTransactions(t.Context(), &assentv1.ListTransactionsRequest{})
 		}()
 	}
-	until(t, "responses are in flight", func() bool { return s.responses.readBytes.Load() > 0 })
-	until(t, "all are cut off", func() bool { return s.responses.readBytes.Load() == 0 })
+	testkit.Await(t, "responses are in flight", func() bool { return s.responses.readBytes.Load() > 0 })
+	testkit.Await(t, "all are cut off", func() bool { return s.responses.readBytes.Load() == 0 })
 }
 
 // A request that took effect must not be reported as rejected. Its response omits the results

@@ -22,6 +22,8 @@ import (
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/node/rm/local"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/nodetest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/freeport"
 	"github.com/assent-tx/assent/participant"
 )
@@ -31,7 +33,7 @@ type site struct {
 	t          *testing.T
 	nodes      []*node.Node
 	client     *assent.Client
-	log, calls lines
+	log, calls testkit.LogBuffer
 	answers    sync.Map // overrides the default response, by path
 }
 
@@ -51,25 +53,23 @@ func newSite(t *testing.T, nodes int) *site {
 	founders := map[string]string{}
 	for i := range nodes {
 		address, err := freeport.Address()
-		check(t, err)
+		testkit.NoError(t, err)
 		founders[fmt.Sprint("n", i)] = address
 	}
 	var opening errgroup.Group
 	var endpoints []string
 	for name, peer := range founders {
-		m, err := node.New(t.Context(), node.Config{
-			Data: t.TempDir(), Name: name, Shards: 1, Founders: founders, Peer: peer, HTTP: "127.0.0.1:0", Logger: slog.New(slog.NewTextHandler(&s.log, nil)),
+		m := nodetest.New(t, node.Config{
+			Name: name, Shards: 1, Founders: founders, Peer: peer, Logger: slog.New(slog.NewTextHandler(&s.log, nil)),
 			Node: driver.Config{Tracer: newTracer(t, &s.log), DefaultPrepareTimeout: time.Minute, IdleTimeout: time.Minute},
 		})
-		check(t, err)
-		t.Cleanup(func() { _ = m.Close() })
 		m.Agents.Serve(inProcess.Listener.Addr().String(), local.New("stock", willing{}, nil))
 		s.nodes, endpoints = append(s.nodes, m), append(endpoints, "http://"+m.HTTP.String())
 		opening.Go(func() error { return m.Open(t.Context()) })
 	}
-	check(t, opening.Wait())
+	testkit.NoError(t, opening.Wait())
 	for name, at := range map[string]string{"bank": services.URL + "/bank/", "hotel": services.URL + "/hotel/", "stock": inProcess.URL + "/"} {
-		await(t, "the registration", func() bool {
+		testkit.Await(t, "the registration", func() bool {
 			_, err := s.nodes[0].PutService(t.Context(), wire.ServiceSpec{
 				Name: name, PrepareURL: at + "prepare", CommitURL: at + "commit", RollbackURL: at + "rollback",
 				Actions: []wire.Action{{Name: "book", DoURL: at + "book", UndoURL: at + "cancel"}, {Name: "mail", DoURL: at + "mail"}},
@@ -81,7 +81,7 @@ func newSite(t *testing.T, nodes int) *site {
 	s.client, err = assent.New(assent.Config{Endpoints: endpoints, Trace: func(ctx context.Context, h http.Header) {
 		propagation.TraceContext{}.Inject(ctx, propagation.HeaderCarrier(h))
 	}})
-	check(t, err)
+	testkit.NoError(t, err)
 	t.Cleanup(s.client.Close)
 	return s
 }
@@ -125,22 +125,17 @@ func (s *site) submit(parent string, ops ...assent.Operation) string {
 	s.t.Helper()
 	v, err := s.client.Submit(s.within(parent), assent.Submission{Operations: ops, Timeout: time.Minute})
 	if !errors.As(err, new(*assent.AbortedError)) {
-		check(s.t, err)
+		testkit.NoError(s.t, err)
 	}
 	return v.ID
 }
 
 // metrics returns the page that Prometheus would scrape.
-func (s *site) metrics() *lines {
-	r, err := http.NewRequest(http.MethodGet, "http://"+s.nodes[0].HTTP.String()+"/metrics", nil)
-	check(s.t, err)
-	r.Header.Set("Accept", "application/openmetrics-text;version=1.0.0,text/plain;q=0.5")
-	got, err := http.DefaultClient.Do(r)
-	check(s.t, err)
-	defer got.Body.Close()
-	page := new(lines)
-	_, err = io.Copy(page, got.Body)
-	check(s.t, err)
+func (s *site) metrics() *testkit.LogBuffer {
+	accept := http.Header{"Accept": {"application/openmetrics-text;version=1.0.0,text/plain;q=0.5"}}
+	_, text := testkit.Request{URL: "http://" + s.nodes[0].HTTP.String() + "/metrics", Header: accept}.Send(s.t.Context(), s.t)
+	page := new(testkit.LogBuffer)
+	fmt.Fprint(page, text)
 	return page
 }
 
@@ -158,20 +153,20 @@ func TestOneTraceFromClientToParticipants(t *testing.T) {
 		c.child(c.child(whole, "assent "+phase, "stock"), "agent "+phase, "stock")
 	}
 	for _, action := range []string{"book", "mail"} {
-		if call := c.child(whole, "assent do", "hotel", action); s.calls.with(action, "[00-"+clientTrace+"-"+idOf(call)+"-01]", clientsState) == 0 {
+		if call := c.child(whole, "assent do", "hotel", action); len(s.calls.Lines(action, "[00-"+clientTrace+"-"+idOf(call)+"-01]", clientsState)) == 0 {
 			t.Errorf("%s was not called with the context of %v", action, call)
 		}
 	}
 	for _, histogram := range []string{"lock_wait", "decision", "finish", "call"} {
-		await(t, "an exemplar of "+histogram, func() bool {
-			return s.metrics().with("assent_"+histogram+"_seconds_bucket", `# {trace_id="`+clientTrace) > 0
+		testkit.Await(t, "an exemplar of "+histogram, func() bool {
+			return len(s.metrics().Lines("assent_"+histogram+"_seconds_bucket", `# {trace_id="`+clientTrace)) > 0
 		})
 	}
 }
 
 func TestInteractiveStepsAndCommitHaveSpans(t *testing.T) {
 	c, s := newCollector(t), newSite(t, 1)
-	check(t, s.client.Run(s.within(sampled), func(ctx context.Context, tx *assent.Tx) error {
+	testkit.NoError(t, s.client.Run(s.within(sampled), func(ctx context.Context, tx *assent.Tx) error {
 		return errors.Join(tx.Lock(ctx, assent.Exclusive(canary).Of("hotel")), tx.Defer(ctx, "bank", canary, assent.Exclusive(canary)))
 	}, assent.WithLabels(map[string]string{"order": "order-4711"})))
 	whole := c.span(clientSpan, "assent transaction", "committed", "order-4711")
@@ -192,7 +187,7 @@ func TestAbortsAndHazardsAppearInSpans(t *testing.T) {
 
 	s.answers.Store("/bank/commit", answer{409, `{"outcome":"rolled_back"}`})
 	whole = c.span(clientSpan, "assent transaction", s.submit(sampled, op("bank", "")))
-	if whole.Status.GetMessage() != "hazard" || s.log.with("HEURISTIC HAZARD", "trace_id="+clientTrace) != 1 {
+	if whole.Status.GetMessage() != "hazard" || len(s.log.Lines("HEURISTIC HAZARD", "trace_id="+clientTrace)) != 1 {
 		t.Errorf("the hazard is not in its span, or its trace not in the log: %v", whole)
 	}
 }
@@ -207,13 +202,13 @@ func TestTraceSurvivesFailover(t *testing.T) {
 	waiting, err := s.nodes[0].Submit(s.within(""), wire.Submission{
 		Wait: wire.WaitNone, Timeout: time.Minute, TraceParent: sampled, Operations: []wire.Operation{{Service: "bank", Payload: []byte("1")}},
 	})
-	check(t, err)
+	testkit.NoError(t, err)
 	var leader int
-	await(t, "a leader that has failed to commit", func() bool {
+	testkit.Await(t, "a leader that has failed to commit", func() bool {
 		leader = slices.IndexFunc(s.nodes, func(m *node.Node) bool { return m.Driver.Shard(0).Leading })
-		return leader >= 0 && s.calls.with("/bank/commit") > 1
+		return leader >= 0 && len(s.calls.Lines("/bank/commit")) > 1
 	})
-	check(t, s.nodes[leader].Close())
+	testkit.NoError(t, s.nodes[leader].Close())
 	gone := uint64(time.Now().UnixNano())
 	s.answers.Clear()
 
@@ -238,10 +233,10 @@ func TestUntracedCallsKeepTheClientsContext(t *testing.T) {
 			}
 			s := newSite(t, 1)
 			s.submit(parent, op("bank", ""))
-			if s.calls.with("prepare", parent, clientsState) == 0 {
+			if len(s.calls.Lines("prepare", parent, clientsState)) == 0 {
 				t.Error("the service received the wrong trace context")
 			}
-			if page := s.metrics(); page.with("trace_id") > 0 || name == "off" && page.with("# EOF") > 0 {
+			if page := s.metrics(); len(page.Lines("trace_id")) > 0 || name == "off" && len(page.Lines("# EOF")) > 0 {
 				t.Error("metrics have exemplars, or another format")
 			}
 		})
@@ -255,10 +250,10 @@ func TestBadTraceContextFailsNoRequest(t *testing.T) {
 		h.Set("Traceparent", sampled)
 		h.Set("Tracestate", "a=1\n")
 	}})
-	check(t, err)
+	testkit.NoError(t, err)
 	defer s.client.Close()
 	s.submit("", op("bank", ""))
-	if s.calls.with("prepare", sampled+"] []") == 0 {
+	if len(s.calls.Lines("prepare", sampled+"] []")) == 0 {
 		t.Error("the service received the wrong trace context")
 	}
 }
@@ -276,7 +271,7 @@ func TestHungCollectorDoesNotBlockTransactions(t *testing.T) {
 		s.submit(sampled, op("stock", ""))
 	}
 	s.nodes[0].Agents.Tracer.Close()
-	if n := s.log.with("dropping spans"); n != 1 {
+	if n := len(s.log.Lines("dropping spans")); n != 1 {
 		t.Errorf("dropped spans were logged %d times, want 1", n)
 	}
 }

@@ -12,13 +12,13 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	otlp "go.opentelemetry.io/proto/otlp/trace/v1"
 	"go.uber.org/goleak"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/assent-tx/assent/internal/node/telemetry"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 const (
@@ -41,50 +41,10 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-func await(t *testing.T, what string, there func() bool) {
-	t.Helper()
-	for limit := time.Now().Add(time.Minute); !there(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(limit) {
-			t.Fatalf("timed out waiting for %s", what)
-		}
-	}
-}
-
-// lines is a log buffer that is safe for concurrent use.
-type lines struct {
-	mu   sync.Mutex
-	text strings.Builder
-}
-
-func (l *lines) Write(b []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(b)
-}
-
-// with counts the lines that have all the parts.
-func (l *lines) with(parts ...string) (n int) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for line := range strings.Lines(l.text.String()) {
-		if !slices.ContainsFunc(parts, func(p string) bool { return !strings.Contains(line, p) }) {
-			n++
-		}
-	}
-	return n
-}
-
 func newTracer(t *testing.T, log io.Writer) *telemetry.Tracer {
 	t.Helper()
 	tracer, err := telemetry.New(t.Context(), telemetry.Process{Service: "assent"}, slog.New(slog.NewTextHandler(log, nil)))
-	check(t, err)
+	testkit.NoError(t, err)
 	t.Cleanup(tracer.Close)
 	return tracer
 }
@@ -134,7 +94,7 @@ func (c *collector) receive(_ http.ResponseWriter, r *http.Request) {
 // span waits for a span by its parent's id, its name, and values of its attributes.
 func (c *collector) span(parent, name string, values ...string) (found *otlp.Span) {
 	c.t.Helper()
-	await(c.t, name+" "+strings.Join(values, " "), func() bool {
+	testkit.Await(c.t, name+" "+strings.Join(values, " "), func() bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		return slices.ContainsFunc(c.spans, func(s *otlp.Span) bool {

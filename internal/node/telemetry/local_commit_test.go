@@ -8,6 +8,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestWaitForTheLocalCommitHasASpan(t *testing.T) {
@@ -18,12 +19,12 @@ func TestWaitForTheLocalCommitHasASpan(t *testing.T) {
 	_, err := s.nodes[0].PutService(t.Context(), wire.ServiceSpec{
 		Name: "shop", Identity: "abc", Actions: []wire.Action{{Name: localcommit.MySQLCheck, DoURL: shop.URL + "/check"}},
 	})
-	check(t, err)
+	testkit.NoError(t, err)
 	ready, err := s.nodes[0].Submit(t.Context(), wire.Submission{
 		Operations: []wire.Operation{{Service: "bank", Payload: []byte("1")}}, Timeout: time.Minute, TraceParent: sampled,
 		DecidedBy: &wire.DecidedBy{Service: "shop", IdleTimeout: 100 * time.Millisecond},
 	})
-	check(t, err)
+	testkit.NoError(t, err)
 	whole := c.span(clientSpan, "assent transaction", ready.ID, "committed")
 	c.child(whole, "assent local commit")
 	c.child(whole, "assent do", "shop", localcommit.MySQLCheck)

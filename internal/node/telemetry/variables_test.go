@@ -15,6 +15,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/node/telemetry"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // libraryVariables are those that the SDK and the exporter read.
@@ -89,7 +90,7 @@ func TestExporterVariablesAreParsedLeniently(t *testing.T) {
 	defer s.Close()
 	ca := filepath.Join(t.TempDir(), "ca.pem")
 	indented := "\ufeff  " + strings.ReplaceAll(string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw})), "\n", "\r\n  ")
-	check(t, os.WriteFile(ca, []byte(indented), 0o600))
+	testkit.NoError(t, os.WriteFile(ca, []byte(indented), 0o600))
 	for name, text := range map[string]string{
 		"OTEL_EXPORTER_OTLP_ENDPOINT":        `"` + s.URL + "\"\r",
 		"OTEL_EXPORTER_OTLP_TRACES_ENDPOINT": `""`,
@@ -102,10 +103,10 @@ func TestExporterVariablesAreParsedLeniently(t *testing.T) {
 	} {
 		t.Setenv(name, text)
 	}
-	var logged lines
+	var logged testkit.LogBuffer
 	sendOneSpan(t, slog.New(slog.NewTextHandler(&logged, nil)))
-	if len(received) != 1 || logged.with() != 0 {
-		t.Fatalf("%d requests; log: %s", len(received), logged.text.String())
+	if len(received) != 1 || len(logged.Lines()) != 0 {
+		t.Fatalf("%d requests; log: %s", len(received), logged.String())
 	}
 	got := <-received
 	for name, want := range map[string]string{"Authorization": "Basic a2V5==", "X-Team": "a,b", "X-Share": "5%", "Content-Encoding": "gzip"} {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -74,7 +75,7 @@ func openInn(t *testing.T) (*inn, *assent.Client) {
 // ends waits for a transaction to reach its final state, and checks the inn's journal.
 func (i *inn) ends(t *testing.T, c *assent.Client, id, state, journal string) {
 	t.Helper()
-	await(t, "the transaction is "+state, func() bool {
+	testkit.Await(t, "the transaction is "+state, func() bool {
 		got, err := c.Get(t.Context(), id)
 		if err != nil || got.State != state {
 			return false

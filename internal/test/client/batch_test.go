@@ -16,9 +16,11 @@ import (
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/node"
-	"github.com/assent-tx/assent/internal/node/replog"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/metrictest"
+	"github.com/assent-tx/assent/internal/test/support/nodetest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // startNode starts a node with the services "a", "b" and "split", which has 8 lock partitions. They vote yes,
@@ -35,19 +37,7 @@ func startNode(t *testing.T, cfg node.Config) *node.Node {
 		_, _ = io.WriteString(w, response)
 	}))
 	t.Cleanup(services.Close)
-	cfg.Data, cfg.Name, cfg.HTTP, cfg.Log = t.TempDir(), "n1", "127.0.0.1:0", replog.Config{OnFatal: func(err error) { panic(err) }}
-	m, err := node.New(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := m.Close(); err != nil {
-			t.Error(err)
-		}
-	})
-	if err := m.Open(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	m := nodetest.Start(t, cfg)
 	for name, partitions := range map[string]uint32{"a": 1, "b": 1, "split": 8} {
 		spec := wire.ServiceSpec{Name: name, PrepareURL: services.URL + "/prepare", CommitURL: services.URL + "/commit", RollbackURL: services.URL + "/rollback", LockPartitions: partitions}
 		if _, err := m.PutService(t.Context(), spec); err != nil {
@@ -74,18 +64,7 @@ func write(service, key string, payload any) []assent.Operation {
 func TestConcurrentSubmissionsShareRequests(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	m := startNode(t, node.Config{Registry: reg})
-	batched := func() (lines float64) {
-		families, err := reg.Gather()
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, f := range families {
-			if f.GetName() == "assent_api_batch_lines" {
-				lines = f.GetMetric()[0].GetHistogram().GetSampleSum()
-			}
-		}
-		return lines
-	}
+	batched := func() float64 { return metrictest.ValueOrZero(t, reg, "assent_api_batch_lines_sum") }
 	// Every caller must get its own outcome: a commit, an abort or a rejection.
 	load := func(c *assent.Client) {
 		var callers sync.WaitGroup
@@ -118,7 +97,7 @@ func TestConcurrentSubmissionsShareRequests(t *testing.T) {
 	if n := batched(); n != 0 {
 		t.Fatalf("%v submissions were batched with batching off, or for a single caller, want 0", n)
 	}
-	await(t, "a batch", func() bool {
+	testkit.Await(t, "a batch", func() bool {
 		load(c)
 		return batched() > 0 || t.Failed()
 	})

@@ -21,8 +21,8 @@ import (
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/demo/ledger"
 	"github.com/assent-tx/assent/internal/node"
-	"github.com/assent-tx/assent/internal/node/replog"
 	"github.com/assent-tx/assent/internal/node/server"
+	"github.com/assent-tx/assent/internal/test/support/nodetest"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
 )
 
@@ -37,21 +37,7 @@ func coordinator(t *testing.T) string {
 // coordinatorWith is like coordinator, but serves one API endpoint for each set of limits.
 func coordinatorWith(t *testing.T, limits ...server.Limits) (urls []string) {
 	t.Helper()
-	m, err := node.New(t.Context(), node.Config{
-		Data: t.TempDir(), Name: "n1", HTTP: "127.0.0.1:0", API: server.Config{Limits: limits[0]},
-		Log: replog.Config{OnFatal: func(err error) { panic(err) }},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := m.Close(); err != nil {
-			t.Error(err)
-		}
-	})
-	if err := m.Open(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	m := nodetest.Start(t, node.Config{API: server.Config{Limits: limits[0]}})
 	urls = append(urls, m.URL())
 	for _, l := range limits[1:] {
 		reg := prometheus.NewRegistry()

@@ -9,6 +9,7 @@ import (
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/demo/ledger"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // banks starts and registers two ledgers with a balance of 100 in each account.
@@ -41,7 +42,7 @@ func TestAddressOfAnotherClusterGetsNoTransaction(t *testing.T) {
 		}
 		banks(t, m.url())
 	}
-	await(t, "the address is advertised", func() bool {
+	testkit.Await(t, "the address is advertised", func() bool {
 		v, err := far.Cluster(t.Context())
 		return err == nil && len(v.Members) == 1 && v.Members[0].HTTP == near.url()
 	})

@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"fmt"
-	"io"
 	"log/slog"
 	"net/http"
 	"os"
@@ -23,6 +22,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/server/rest"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // machine is an in-process member of a test cluster.
@@ -78,16 +78,6 @@ func (m *machine) kill() error {
 	return err
 }
 
-func await(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(60 * time.Second); !ok(); {
-		if time.Now().After(deadline) {
-			t.Fatal("timed out waiting for: ", what)
-		}
-		time.Sleep(5 * time.Millisecond)
-	}
-}
-
 // leads reports whether a node runs and leads a shard.
 func (m *machine) leads(shard uint32) bool {
 	return m.Node != nil && m.Driver != nil && m.Driver.Shard(shard).Leading
@@ -125,9 +115,9 @@ func TestClientsSurviveLeaderFailures(t *testing.T) {
 			return true
 		}
 	}
-	await(t, "a cluster of three", ready(3))
+	testkit.Await(t, "a cluster of three", ready(3))
 	const somebodys = "0197b0c4-8000-7000-8000-000000000001" // its home is shard 0
-	await(t, "forwarded responses name the leader", func() bool {
+	testkit.Await(t, "forwarded responses name the leader", func() bool {
 		leader := ""
 		for _, m := range members {
 			if m.leads(0) {
@@ -195,12 +185,12 @@ func TestClientsSurviveLeaderFailures(t *testing.T) {
 	goOn := func() {
 		t.Helper()
 		was := commits.Load()
-		await(t, "more transactions commit", func() bool { return commits.Load() >= was+20 || t.Failed() })
+		testkit.Await(t, "more transactions commit", func() bool { return commits.Load() >= was+20 || t.Failed() })
 	}
 	goOn()
 	for i := range uint32(3) {
 		var dead *machine
-		await(t, "a leader", func() bool {
+		testkit.Await(t, "a leader", func() bool {
 			for _, m := range members {
 				if m.leads(i % 2) {
 					dead = m
@@ -215,7 +205,7 @@ func TestClientsSurviveLeaderFailures(t *testing.T) {
 		if err := dead.start(members, ""); err != nil {
 			t.Fatal(err)
 		}
-		await(t, "the killed node has rejoined", ready(3))
+		testkit.Await(t, "the killed node has rejoined", ready(3))
 	}
 	// The only node that was configured is replaced.
 	fourth := newMachine(t, base, "n4")
@@ -227,7 +217,7 @@ func TestClientsSurviveLeaderFailures(t *testing.T) {
 	}
 	gone := members[0]
 	members = append(members[1:], fourth)
-	await(t, "the first node is removed", ready(3))
+	testkit.Await(t, "the first node is removed", ready(3))
 	if err := gone.kill(); err != nil {
 		t.Error(err)
 	}
@@ -269,18 +259,13 @@ func TestLastSurvivingNodeReportsFindings(t *testing.T) {
 	all.Wait()
 	defer http.DefaultClient.CloseIdleConnections()
 	look := func() (list rest.FindingList) {
-		resp, err := http.Get(members[0].url() + "/v1/findings")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer resp.Body.Close()
-		body, _ := io.ReadAll(resp.Body)
-		if err := rest.DecodeAnswer(body, &list); err != nil || resp.StatusCode != http.StatusOK {
+		status, body := testkit.Send(t.Context(), t, http.MethodGet, members[0].url()+"/v1/findings", "")
+		if err := rest.DecodeAnswer([]byte(body), &list); err != nil || status != http.StatusOK {
 			t.Fatalf("%s: %v", body, err)
 		}
 		return list
 	}
-	await(t, "a complete view", func() bool {
+	testkit.Await(t, "a complete view", func() bool {
 		list := look()
 		return len(list.Missing) == 0 && !slices.ContainsFunc(list.Findings, func(f rest.Finding) bool { return f.Kind == "node_down" })
 	})
@@ -288,7 +273,7 @@ func TestLastSurvivingNodeReportsFindings(t *testing.T) {
 		if err := members[i+1].kill(); err != nil {
 			t.Fatal(err)
 		}
-		await(t, cause, func() bool {
+		testkit.Await(t, cause, func() bool {
 			return slices.ContainsFunc(look().Findings, func(f rest.Finding) bool { return strings.HasPrefix(f.Cause, cause) })
 		})
 	}

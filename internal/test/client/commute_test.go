@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"strings"
 	"sync"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/assenttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -81,12 +81,7 @@ func TestCommutingOperationsShareTheirKey(t *testing.T) {
 	}
 	check(c.Client.Get(t.Context(), id))
 
-	response, err := http.Get(c.URL + "/v1/services/bank")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer response.Body.Close()
-	if body, _ := io.ReadAll(response.Body); !strings.Contains(string(body), `"commute"`) {
+	if body := testkit.Get(t, c.URL+"/v1/services/bank"); !strings.Contains(body, `"commute"`) {
 		t.Errorf("service = %s, want the mode commute", body)
 	}
 }

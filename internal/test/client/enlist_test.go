@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -41,21 +42,11 @@ func call(ctx context.Context, t *testing.T, url, id string) error {
 	if err != nil {
 		return err
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
-	if err != nil {
-		return err
+	status, _, err := testkit.Request{URL: url, Transport: &participant.Transport{Base: &http.Transport{}}}.Do(ctx)
+	if err == nil && status != http.StatusOK {
+		return fmt.Errorf("%d %s", status, http.StatusText(status))
 	}
-	base := &http.Transport{}
-	defer base.CloseIdleConnections()
-	resp, err := (&http.Client{Transport: &participant.Transport{Base: base}}).Do(req)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = resp.Body.Close() }()
-	if resp.StatusCode != http.StatusOK {
-		return errors.New(resp.Status)
-	}
-	return nil
+	return err
 }
 
 func TestEnlistAddsOperationsOnlyToOpenTransactions(t *testing.T) {

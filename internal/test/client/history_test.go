@@ -13,6 +13,7 @@ import (
 	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/node/history"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestSearchAndRetryReachTheHistory(t *testing.T) {
@@ -25,7 +26,7 @@ func TestSearchAndRetryReachTheHistory(t *testing.T) {
 	if _, err := c.Submit(ctx, first); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the archive", func() bool {
+	testkit.Await(t, "the archive", func() bool {
 		got, err := c.Get(ctx, first.ID)
 		return err == nil && got.Archived
 	})

@@ -16,7 +16,8 @@ import (
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/node/driver"
-	"github.com/assent-tx/assent/internal/node/replog"
+	"github.com/assent-tx/assent/internal/test/support/nodetest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -25,17 +26,7 @@ func TestMarksOfAHealthyServiceAreDeleted(t *testing.T) {
 	t.Parallel()
 	forgetful := shard.DefaultConfig()
 	forgetful.RetentionMs, forgetful.ForgetCheckIntervalUs = 1000, 50_000
-	m, err := node.New(t.Context(), node.Config{
-		Data: t.TempDir(), Name: "n1", HTTP: "127.0.0.1:0", Node: driver.Config{Shard: forgetful},
-		Log: replog.Config{OnFatal: func(err error) { panic(err) }},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer m.Close()
-	if err := m.Open(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	m := nodetest.Start(t, node.Config{Node: driver.Config{Shard: forgetful}})
 	db, err := sql.Open("sqlite", filepath.Join(t.TempDir(), "shop.db")+"?_pragma=journal_mode(WAL)&_pragma=synchronous(FULL)&_pragma=busy_timeout(5000)")
 	if err != nil {
 		t.Fatal(err)
@@ -82,7 +73,7 @@ func TestMarksOfAHealthyServiceAreDeleted(t *testing.T) {
 	}
 	trade := time.NewTicker(100 * time.Millisecond) // ids take ten seconds to expire, and need no full load for that
 	defer trade.Stop()
-	await(t, "the first mark is deleted", func() bool {
+	testkit.Await(t, "the first mark is deleted", func() bool {
 		<-trade.C
 		order()
 		var rows int

@@ -14,6 +14,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
@@ -90,7 +91,7 @@ func (s story) killAt(ctx context.Context, a *agency, proc *serveproc.Process, p
 		}
 	}()
 	proc.Kill()
-	a.ok(proc.Start(ctx, "ASSENT_FAILPOINT="+point))
+	testkit.NoError(a.t, proc.Start(ctx, "ASSENT_FAILPOINT="+point))
 	result, astray := make(chan played, 1), make(chan struct{})
 	go func() {
 		p := s.play(ctx, a)
@@ -108,14 +109,14 @@ func (s story) killAt(ctx context.Context, a *agency, proc *serveproc.Process, p
 	case <-ctx.Done():
 		a.t.Fatal("the point was never reached")
 	}
-	a.ok(proc.Start(ctx))
+	testkit.NoError(a.t, proc.Start(ctx))
 	p := <-result
-	a.ok(p.err)
+	testkit.NoError(a.t, p.err)
 	if p.id != "" { // otherwise it was aborted before the client got the response to its begin
 		committed[p.id] = s.commits && !p.slow
 		a.audit(ctx, p.id, committed[p.id])
 	}
-	a.ok(proc.Settled(ctx))
+	testkit.NoError(a.t, proc.Settled(ctx))
 	return reached
 }
 
@@ -127,12 +128,12 @@ func (a *agency) openDatabases(ctx context.Context, proc *serveproc.Process, age
 	agent := pgAgent(a.t, "pg", filepath.Join(a.dir, "pg.log"), a.postgres, proc.URL)
 	agent.start(a.t, agentBinary)
 	a.t.Cleanup(agent.kill)
-	a.ok(openBooks(a.t, a.dir)[0].Register(ctx, proc.URL))
+	testkit.NoError(a.t, openBooks(a.t, a.dir)[0].Register(ctx, proc.URL))
 	registered(ctx, a.t, proc, []string{"pg"})
 	book, err := openSQLite(filepath.Join(a.dir, "bank-a.db"))
-	a.ok(err)
+	testkit.NoError(a.t, err)
 	pg, err := sql.Open("pgx", a.postgres.DSN("bank"))
-	a.ok(err)
+	testkit.NoError(a.t, err)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.tables = append(a.tables,

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
@@ -27,9 +28,9 @@ func actionsAfterUpgrade(t *testing.T, r *release) {
 	defer cancel()
 	a := newAgency(ctx, t)
 	c, err := serveproc.NewPlainCluster(old, a.dir, 3, "--shards", "3")
-	a.ok(err)
+	testkit.NoError(a.t, err)
 	t.Cleanup(c.Close)
-	a.ok(c.Start(ctx))
+	testkit.NoError(a.t, c.Start(ctx))
 	a.openDatabases(ctx, c.Nodes[0], old)
 	for upgraded, next := range c.Nodes {
 		for i, n := range c.Nodes {
@@ -45,8 +46,8 @@ func actionsAfterUpgrade(t *testing.T, r *release) {
 			t.Fatalf("%s ended with exit code %d\n%s", next.Name, code, next.Report(ctx))
 		}
 		next.Use(current)
-		a.ok(next.Start(ctx, "ASSENT_CREDENTIAL="+a.credential()))
-		a.ok(c.Ready(ctx))
+		testkit.NoError(a.t, next.Start(ctx, "ASSENT_CREDENTIAL="+a.credential()))
+		testkit.NoError(a.t, c.Ready(ctx))
 	}
 	a.register(ctx, c.Nodes[0].URL)
 	for _, n := range c.Nodes {
@@ -54,13 +55,13 @@ func actionsAfterUpgrade(t *testing.T, r *release) {
 		for _, s := range []story{{commits: true}, {commits: false}} {
 			for slow := true; slow; {
 				p := s.play(ctx, a)
-				a.ok(p.err)
+				testkit.NoError(a.t, p.err)
 				slow = p.slow
 				a.audit(ctx, p.id, s.commits && !slow)
 			}
 		}
 	}
-	a.ok(c.Settled(ctx))
+	testkit.NoError(a.t, c.Settled(ctx))
 	a.nothingInDoubt(ctx)
 }
 
@@ -69,8 +70,8 @@ func refusesActions(ctx context.Context, a *agency, n *serveproc.Process, refuse
 	t := a.t
 	// ask retries requests that fail during an election.
 	ask := func(method, path, body string) (status int, reason, answer string) {
-		await(ctx, t, func() error {
-			status, answer = request(ctx, t, method, n.URL+path, body)
+		testkit.EventuallyContext(ctx, t, func() error {
+			status, answer = testkit.Send(ctx, t, method, n.URL+path, body)
 			var refusal struct{ Details []struct{ Reason string } }
 			if reason = ""; json.Unmarshal([]byte(answer), &refusal) == nil && len(refusal.Details) > 0 {
 				reason = refusal.Details[0].Reason

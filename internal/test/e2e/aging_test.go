@@ -9,8 +9,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
-	"regexp"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -19,6 +17,7 @@ import (
 	"github.com/assent-tx/assent/internal/test/support/kafkatest"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 	"github.com/assent-tx/assent/participant"
 )
@@ -92,20 +91,20 @@ func TestShopCostsTheSameWhenOld(t *testing.T) {
 func startAgingShop(ctx context.Context, t *testing.T) *agingShop {
 	s := &agingShop{t: t, pg: pgtest.Start(t, "autovacuum = off")} // so the statistics stay those of empty tables
 	example, err := filepath.Abs("../../../examples/shop")
-	failOn(t, err)
+	testkit.NoError(t, err)
 	broker := kafkatest.Start(t)
-	failOn(t, broker.CreateTopic(ctx, "orders", 1, nil))
+	testkit.NoError(t, broker.CreateTopic(ctx, "orders", 1, nil))
 	config := fmt.Sprintf("agents:\n  - kafka: {service: events, dsn: %q}\n", broker.DSN())
 	for _, part := range strings.Split(contentOf(t, filepath.Join(example, "schema.sql")), "CREATE DATABASE ")[1:] {
 		name, _, _ := strings.Cut(part, ";")
 		_, tables, _ := strings.Cut(part, `\connect `+name)
-		failOn(t, s.pg.SQL(ctx, "postgres", "CREATE DATABASE "+name))
-		failOn(t, s.pg.SQL(ctx, name, tables))
+		testkit.NoError(t, s.pg.SQL(ctx, "postgres", "CREATE DATABASE "+name))
+		testkit.NoError(t, s.pg.SQL(ctx, name, tables))
 		config += fmt.Sprintf("  - postgres: {service: %s, dsn: %q, operations: %q, max-connections: 16, sweep-interval: 5s}\n",
 			name, s.pg.DSN(name), filepath.Join(example, name+".yaml"))
 	}
-	failOn(t, s.pg.SQL(ctx, "payments", `UPDATE account SET balance = 1000000`))
-	failOn(t, s.pg.SQL(ctx, "stock", `UPDATE stock SET available = 1000000`))
+	testkit.NoError(t, s.pg.SQL(ctx, "payments", `UPDATE account SET balance = 1000000`))
+	testkit.NoError(t, s.pg.SQL(ctx, "stock", `UPDATE stock SET available = 1000000`))
 
 	dir := t.TempDir()
 	replaceFile(t, filepath.Join(dir, "assent.yaml"), config)
@@ -115,14 +114,14 @@ func startAgingShop(ctx context.Context, t *testing.T) *agingShop {
 	t.Cleanup(mail.Close)
 	for service, url := range map[string]string{"mail": mail.URL, "dead": "http://" + porttest.Address(t)} {
 		registration := participant.Registration{Actions: map[string]participant.ActionEndpoints{"receipt": {Do: url}}}
-		failOn(t, participant.Register(ctx, nil, s.node.URL, service, registration))
+		testkit.NoError(t, participant.Register(ctx, nil, s.node.URL, service, registration))
 	}
 	s.client, err = assent.New(assent.Config{Endpoints: []string{s.node.URL}})
-	failOn(t, err)
+	testkit.NoError(t, err)
 	t.Cleanup(s.client.Close)
 	s.node.Terminate()
 	for _, database := range []string{"shop", "payments", "stock"} {
-		failOn(t, s.pg.SQL(ctx, database, `VACUUM ANALYZE`))
+		testkit.NoError(t, s.pg.SQL(ctx, database, `VACUUM ANALYZE`))
 	}
 	return s
 }
@@ -145,7 +144,7 @@ func (s *agingShop) measure(ctx context.Context, work func()) agingCost {
 		return c
 	}
 	before := total()
-	failOn(s.t, s.node.Start(ctx))
+	testkit.NoError(s.t, s.node.Start(ctx))
 	work()
 	s.node.Terminate()
 	c := total()
@@ -162,9 +161,9 @@ func (s *agingShop) prefill(ctx context.Context) {
 		return strings.Replace(statement, "01000000-0000", assent.NewID()[:13], 1)
 	}
 	refusals := `INSERT INTO assent_local.decision (txn, committed) SELECT %s, FALSE FROM generate_series(1, %d) n`
-	failOn(s.t, s.pg.SQL(ctx, "shop", recent(fmt.Sprintf(refusals, pgtest.OldID, agedRows))))
+	testkit.NoError(s.t, s.pg.SQL(ctx, "shop", recent(fmt.Sprintf(refusals, pgtest.OldID, agedRows))))
 	for _, database := range []string{"payments", "stock"} {
-		failOn(s.t, s.pg.SQL(ctx, database, recent(pgtest.OldOutcomes(agedRows))))
+		testkit.NoError(s.t, s.pg.SQL(ctx, database, recent(pgtest.OldOutcomes(agedRows))))
 	}
 }
 
@@ -180,7 +179,7 @@ func orderOperations(order int) []assent.Operation {
 // leaveWorkUnfinished submits a delayed message, one for a dead service, and a debit whose confirm fails. It returns the last.
 func (s *agingShop) leaveWorkUnfinished(ctx context.Context) (stuck string) {
 	stuck = assent.NewID()
-	failOn(s.t, s.pg.SQL(ctx, "payments", `CREATE FUNCTION fail() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN RAISE 'stuck'; END$$`,
+	testkit.NoError(s.t, s.pg.SQL(ctx, "payments", `CREATE FUNCTION fail() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN RAISE 'stuck'; END$$`,
 		`CREATE TRIGGER stuck BEFORE UPDATE ON assent_outcome FOR EACH ROW
 			WHEN (NEW.txn = '`+stuck+`' AND NEW.state = 'committed') EXECUTE FUNCTION fail()`))
 	for _, submission := range []assent.Submission{
@@ -192,14 +191,14 @@ func (s *agingShop) leaveWorkUnfinished(ctx context.Context) (stuck string) {
 		}},
 	} {
 		_, err := s.client.Submit(ctx, submission)
-		failOn(s.t, err)
+		testkit.NoError(s.t, err)
 	}
 	return stuck
 }
 
 func (s *agingShop) open(database string) *sql.DB {
 	db, err := sql.Open("pgx", s.pg.DSN(database))
-	failOn(s.t, err)
+	testkit.NoError(s.t, err)
 	s.t.Cleanup(func() { db.Close() })
 	return db
 }
@@ -208,9 +207,9 @@ func (s *agingShop) open(database string) *sql.DB {
 func (s *agingShop) holdSnapshots(ctx context.Context) {
 	for _, database := range []string{"shop", "payments", "stock"} {
 		tx, err := s.open(database).BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
-		failOn(s.t, err)
+		testkit.NoError(s.t, err)
 		s.t.Cleanup(func() { _ = tx.Rollback() })
-		failOn(s.t, tx.QueryRowContext(ctx, `SELECT 1`).Scan(new(int)))
+		testkit.NoError(s.t, tx.QueryRowContext(ctx, `SELECT 1`).Scan(new(int)))
 	}
 }
 
@@ -224,12 +223,12 @@ func (s *agingShop) placeBatch(ctx context.Context) (last string) {
 	inBatch := s.orders
 	pace := time.NewTicker(200 * time.Millisecond)
 	defer pace.Stop()
-	await(ctx, s.t, func() error {
+	testkit.EventuallyContext(ctx, s.t, func() error {
 		<-pace.C
 		s.place(ctx, shop)
 		for table, db := range map[string]*sql.DB{"assent_local.decision": shop, "assent_outcome": stock} {
 			var kept bool
-			failOn(s.t, db.QueryRowContext(ctx, `SELECT EXISTS (SELECT FROM `+table+` WHERE txn = '`+last+`')`).Scan(&kept))
+			testkit.NoError(s.t, db.QueryRowContext(ctx, `SELECT EXISTS (SELECT FROM `+table+` WHERE txn = '`+last+`')`).Scan(&kept))
 			if kept {
 				return fmt.Errorf("%s still has the row of %s", table, last)
 			}
@@ -245,12 +244,12 @@ func (s *agingShop) placeBatch(ctx context.Context) (last string) {
 func (s *agingShop) place(ctx context.Context, shop *sql.DB) (transaction string) {
 	s.orders++
 	tx, err := shop.BeginTx(ctx, nil)
-	failOn(s.t, err)
+	testkit.NoError(s.t, err)
 	defer func() { _ = tx.Rollback() }()
 	_, err = tx.ExecContext(ctx, `INSERT INTO orders VALUES ('alice', $1, 'pen', 1, 5)`, fmt.Sprint(s.orders))
-	failOn(s.t, err)
+	testkit.NoError(s.t, err)
 	placed, err := s.client.Commit(ctx, assent.Local("shop", tx), assent.Submission{Operations: orderOperations(s.orders)})
-	failOn(s.t, err)
+	testkit.NoError(s.t, err)
 	return placed.ID
 }
 
@@ -260,12 +259,6 @@ func (s *agingShop) awaitValue(ctx context.Context, database, query, want string
 
 func (s *agingShop) gauge(ctx context.Context, name, service string) float64 {
 	metrics, err := s.node.Get(ctx, "/metrics")
-	failOn(s.t, err)
-	match := regexp.MustCompile(`(?m)^` + name + `\{.*service="` + service + `".*\} (\S+)$`).FindSubmatch(metrics)
-	if match == nil {
-		s.t.Fatalf("there is no metric %s for %s", name, service)
-	}
-	value, err := strconv.ParseFloat(string(match[1]), 64)
-	failOn(s.t, err)
-	return value
+	testkit.NoError(s.t, err)
+	return testkit.Metric(s.t, string(metrics), name, `service="`+service+`"`)
 }

@@ -26,6 +26,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/server/rest"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
@@ -71,7 +72,7 @@ func newOrders(ctx context.Context, t *testing.T, urls ...string) *orders {
 	for _, name := range []string{"bank-a", "bank-b"} {
 		spec := fmt.Sprintf(`{"http":{"prepare":"%[1]s/prepare","commit":"%[1]s/commit","rollback":"%[1]s/rollback"}}`, bank.URL)
 		awaitArchive(ctx, t, "a registration", func() error {
-			if status, answer := request(ctx, t, http.MethodPut, urls[0]+"/v1/services/"+name, spec); status >= 300 {
+			if status, answer := testkit.Send(ctx, t, http.MethodPut, urls[0]+"/v1/services/"+name, spec); status >= 300 {
 				return errors.New(answer)
 			}
 			return nil
@@ -84,13 +85,12 @@ func newOrders(ctx context.Context, t *testing.T, urls ...string) *orders {
 
 func awaitArchive(ctx context.Context, t *testing.T, what string, check func() error) {
 	t.Helper()
-	for err := check(); err != nil; err = check() {
-		select {
-		case <-ctx.Done():
-			t.Fatalf("waiting for %s: %v", what, err)
-		case <-time.After(100 * time.Millisecond):
+	testkit.EventuallyContext(ctx, t, func() error {
+		if err := check(); err != nil {
+			return fmt.Errorf("waiting for %s: %w", what, err)
 		}
-	}
+		return nil
+	})
 }
 
 func (o *orders) post(url, body string) (got archivedTxn, ok bool) {
@@ -220,31 +220,25 @@ func TestEveryOutcomeIsArchivedOrInAGap(t *testing.T) {
 	c := clusterOf(t, serveproc.NewPlainCluster, 2, flags...)
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 	defer cancel()
-	check := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	check(c.Start(ctx))
+	testkit.NoError(t, c.Start(ctx))
 	o := newOrders(ctx, t, c.URLs()...)
 
 	t.Log("a leader is killed, and then all nodes at once")
 	o.during(ctx, func() {
 		leader, err := c.AwaitLeader(ctx, 1, nil)
-		check(err)
+		testkit.NoError(t, err)
 		leader.Kill()
 		_, err = c.AwaitLeader(ctx, 1, leader)
-		check(errors.Join(err, leader.Start(ctx)))
+		testkit.NoError(t, errors.Join(err, leader.Start(ctx)))
 	})
 	o.audit(ctx, c.Nodes[0])
-	o.during(ctx, func() { c.Close(); check(c.Start(ctx)) })
+	o.during(ctx, func() { c.Close(); testkit.NoError(t, c.Start(ctx)) })
 	o.awaitWhole(ctx, c.Nodes[1])
 
 	t.Log("a disk is full, and then has space again")
 	o.during(ctx, func() {
 		c.Nodes[1].Kill()
-		check(c.Nodes[1].Start(ctx, "ASSENT_MIN_FREE_SPACE=900TiB"))
+		testkit.NoError(t, c.Nodes[1].Start(ctx, "ASSENT_MIN_FREE_SPACE=900TiB"))
 	})
 	o.audit(ctx, c.Nodes[1])
 	if files, _ := filepath.Glob(filepath.Join(c.Nodes[1].Data, "history", "*", "*", "*.rec")); len(files) > 0 {
@@ -252,7 +246,7 @@ func TestEveryOutcomeIsArchivedOrInAGap(t *testing.T) {
 	}
 	command(ctx, t, c.binary, "the disk is nearly full", "history", "status", "--url", c.Nodes[0].URL)
 	c.Nodes[1].Kill()
-	check(c.Nodes[1].Start(ctx))
+	testkit.NoError(t, c.Nodes[1].Start(ctx))
 	o.audit(ctx, c.Nodes[1])
 	o.awaitWhole(ctx, c.Nodes[1])
 
@@ -264,9 +258,9 @@ func TestEveryOutcomeIsArchivedOrInAGap(t *testing.T) {
 			return exec.CommandContext(ctx, c.binary, "cluster", "remove", "n3", "--url", c.Nodes[0].URL).Run()
 		})
 		n4, err := serveproc.New(c.binary, filepath.Join(c.dir, "n4"), append(flags, "--node", "n4", "--peer", porttest.Address(t), "--join", join)...)
-		check(err)
+		testkit.NoError(t, err)
 		n4.Name, c.Nodes[2] = "n4", n4
-		check(n4.Start(ctx))
+		testkit.NoError(t, n4.Start(ctx))
 	})
 	o.audit(ctx, c.Nodes[2])
 	o.awaitWhole(ctx, c.Nodes[2])
@@ -293,10 +287,10 @@ func TestEveryOutcomeIsArchivedOrInAGap(t *testing.T) {
 	for _, n := range c.Nodes {
 		files, _ := filepath.Glob(filepath.Join(n.Data, "history", "*", "1", "*.rec"))
 		for _, name := range files[1:] {
-			check(os.Remove(name))
+			testkit.NoError(t, os.Remove(name))
 		}
 	}
-	check(c.Start(ctx))
+	testkit.NoError(t, c.Start(ctx))
 	if missing, _ := o.audit(ctx, c.Nodes[0]); missing == 0 {
 		t.Error("nothing was lost")
 	}

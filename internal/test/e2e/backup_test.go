@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"os"
 	"os/exec"
@@ -16,28 +15,9 @@ import (
 
 	"github.com/assent-tx/assent/internal/demo/ledger"
 	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
-
-// submitTo submits a body and returns the status and the response.
-func submitTo(ctx context.Context, t *testing.T, url, body string) (status int, answer string) {
-	t.Helper()
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url+"/v1/transactions", strings.NewReader(body))
-	if err != nil {
-		t.Fatal(err)
-	}
-	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
-	resp, err := client.Do(req)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = resp.Body.Close() }()
-	raw, err := io.ReadAll(resp.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return resp.StatusCode, string(raw)
-}
 
 // pay runs transfers that avoid the last account, and adds the outcomes that clients received
 // to told.
@@ -104,7 +84,7 @@ func TestClusterResumesFromBackupAfterDataLoss(t *testing.T) {
 		`{"service":"bank-b","payload":{"transfer":%q,"account":20,"amount":1},"locks":[{"key":"accounts/20"}]}]}`
 	body := func(id, timeout string) string { return fmt.Sprintf(transfer, id, timeout, id, id) }
 	late := driver.NewID().String()
-	if status, answer := submitTo(ctx, t, first.URL, body(late, "10s")); status != 200 || !strings.Contains(answer, `"state":"commit`) {
+	if status, answer := testkit.Send(ctx, t, http.MethodPost, first.URL+"/v1/transactions", body(late, "10s")); status != 200 || !strings.Contains(answer, `"state":"commit`) {
 		t.Fatal(status, answer)
 	}
 	told[late] = "committed"
@@ -161,7 +141,7 @@ func TestClusterResumesFromBackupAfterDataLoss(t *testing.T) {
 	}
 	// An unknown id may already have run, so it is rejected as expired instead of running
 	// again.
-	if status, answer := submitTo(ctx, t, second.URL, body(late, "10s")); status != http.StatusGone || !strings.Contains(answer, "ID_EXPIRED") {
+	if status, answer := testkit.Send(ctx, t, http.MethodPost, second.URL+"/v1/transactions", body(late, "10s")); status != http.StatusGone || !strings.Contains(answer, "ID_EXPIRED") {
 		t.Error("retry of a transaction from after the backup: ", status, answer)
 	}
 	pay(ctx, t, second, told)
@@ -171,7 +151,7 @@ func TestClusterResumesFromBackupAfterDataLoss(t *testing.T) {
 		t.Fatal(err)
 	}
 	stray := driver.NewID().String()
-	status, answer := submitTo(ctx, t, first.URL, body(stray, "500ms"))
+	status, answer := testkit.Send(ctx, t, http.MethodPost, first.URL+"/v1/transactions", body(stray, "500ms"))
 	if strings.Contains(answer, `"state":"commit`) {
 		t.Error("the cluster that was replaced committed: ", status, answer)
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/assent-tx/assent/internal/test/support/porttest"
 	"github.com/assent-tx/assent/internal/test/support/publishtest"
 	"github.com/assent-tx/assent/internal/test/support/rabbittest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestNATSGuide(t *testing.T) {
@@ -34,13 +35,13 @@ func TestRabbitMQGuide(t *testing.T) {
 
 	// The guide's queue must keep a message on which its consumer crashes again and again.
 	admin := server.Channel(t, "%2F")
-	publishtest.Must(t, admin.PublishWithContext(t.Context(), "orders", "paid", false, false, amqp.Publishing{MessageId: "fatal"}))
+	testkit.NoError(t, admin.PublishWithContext(t.Context(), "orders", "paid", false, false, amqp.Publishing{MessageId: "fatal"}))
 	crashes := 0
-	publishtest.Eventually(t, func() error {
+	publishtest.Poller.Eventually(t, func() error {
 		for {
 			consumer := server.Channel(t, "%2F")
 			_, delivered, err := consumer.Get("billing", false)
-			publishtest.Must(t, errors.Join(err, consumer.Close()))
+			testkit.NoError(t, errors.Join(err, consumer.Close()))
 			if !delivered {
 				break
 			}
@@ -49,7 +50,7 @@ func TestRabbitMQGuide(t *testing.T) {
 			}
 		}
 		m, _, err := admin.Get("billing.dead", true)
-		if publishtest.Must(t, err); m.MessageId != "fatal" {
+		if testkit.NoError(t, err); m.MessageId != "fatal" {
 			return fmt.Errorf("after %d crashes, the message is in neither queue", crashes)
 		}
 		return nil

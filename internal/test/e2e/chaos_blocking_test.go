@@ -18,6 +18,7 @@ import (
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // hungBranches exceeds an agent's call slots.
@@ -73,7 +74,7 @@ func (c *chaos) unrelatedCommit(ctx context.Context, when string) {
 func (c *chaos) awaitRow(ctx context.Context, server *pgtest.Cluster, query string) (row string) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
-	await(ctx, c.t, func() error {
+	testkit.EventuallyContext(ctx, c.t, func() error {
 		rows, err := server.Query(ctx, "postgres", query)
 		if row, _, _ = strings.Cut(rows, "\n"); row == "" {
 			return errors.Join(err, fmt.Errorf("no row for %s", query))

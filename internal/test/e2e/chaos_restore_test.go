@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // spareAccount exists in both databases, and the load does not use it.
@@ -58,7 +59,7 @@ func (c *chaos) restoreUnderLoad(ctx context.Context) {
 
 	limited, cancel := context.WithTimeout(ctx, 3*time.Minute)
 	defer cancel()
-	await(limited, c.t, func() error { return c.differencesAreListed(limited, torn) })
+	testkit.EventuallyContext(limited, c.t, func() error { return c.differencesAreListed(limited, torn) })
 }
 
 // tearTransfer calls backUp after a transfer's debit. It returns when the debit has committed, and the credit
@@ -96,7 +97,7 @@ func (c *chaos) tearTransfer(ctx context.Context, backUp func()) (id string) {
 	backUp()
 	c.children["book-b"].signal(syscall.SIGSTOP)
 	close(backedUp)
-	await(ctx, c.t, func() error {
+	testkit.EventuallyContext(ctx, c.t, func() error {
 		t, err := c.client.Get(ctx, id)
 		if err == nil && !slices.ContainsFunc(t.Branches, func(b assent.Branch) bool { return b.Service == "pg-b" && b.State == "prepared" }) {
 			err = fmt.Errorf("pg-b has not voted: %+v", t)
@@ -177,7 +178,9 @@ func (c *chaos) listed(ctx context.Context) (hazards, orphans map[string]bool, e
 		token = c.secrets.Token
 	}
 	for _, p := range c.bank.places {
-		requestBy(ctx, c.t, c.transport(token), http.MethodPost, c.Nodes[0].URL+"/v1/services/"+p.name()+":wake", "{}")
+		testkit.Request{
+			Method: http.MethodPost, URL: c.Nodes[0].URL + "/v1/services/" + p.name() + ":wake", Body: "{}", Transport: c.transport(token),
+		}.Send(ctx, c.t)
 	}
 	var lists struct {
 		Transactions []struct{ ID string }

@@ -19,6 +19,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
@@ -133,13 +134,8 @@ func TestChaos(t *testing.T) {
 func (c *chaos) lookAtComparisons(ctx context.Context) {
 	for _, n := range c.Nodes {
 		metrics, _ := n.Get(ctx, "/metrics") // the node may be down, and a restart resets its counters
-		for line := range strings.Lines(string(metrics)) {
-			var times float64
-			if rest, found := strings.CutPrefix(line, `assent_state_checks_total{result="equal"}`); found {
-				_, _ = fmt.Sscan(rest, &times)
-				c.compared = c.compared || times > 0
-			}
-		}
+		times, _ := testkit.LookupMetric(string(metrics), "assent_state_checks_total", `result="equal"`)
+		c.compared = c.compared || times > 0
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/demo/shop"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // TestEventsFollowTheCommitOrderAcrossFailovers commits 2,000 changes to ten rows, and kills the leader of each shard in turn.
@@ -17,17 +18,17 @@ func TestEventsFollowTheCommitOrderAcrossFailovers(t *testing.T) {
 			awaitChanges := func(n int64) {
 				for c.committed.Load() < n { // the time limit applies to each change
 					before := c.committed.Load()
-					c.await("a change", func() bool { return c.committed.Load() > before || before >= n })
+					testkit.Poller{Timeout: stepTimeout}.Await(c.t, "a change", func() bool { return c.committed.Load() > before || before >= n })
 				}
 			}
 			for shard := range uint32(3) {
 				awaitChanges(300 + 500*int64(shard))
 				leader, err := c.Cluster.AwaitLeader(t.Context(), shard, nil)
-				c.ok(err)
+				testkit.NoError(c.t, err)
 				leader.Kill()
 				t.Logf("killed the leader of shard %d after %d changes", shard, c.committed.Load())
 				awaitChanges(500 + 500*int64(shard))
-				c.ok(leader.Start(t.Context()))
+				testkit.NoError(c.t, leader.Start(t.Context()))
 			}
 			wait()
 			c.wantCommitOrder()

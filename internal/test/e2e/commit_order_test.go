@@ -18,6 +18,7 @@ import (
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/demo/shop"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/localserver"
 )
 
@@ -41,38 +42,26 @@ func openChangedRows(t *testing.T, cfg shop.Config, broker *shop.Kind) *changedR
 	cfg.Dir, cfg.Shards = t.TempDir(), 3
 	for _, kind := range []*shop.Kind{shop.PostgreSQL, broker} {
 		part, err := kind.New(t.Context(), localserver.Options{Location: serverLocation(t, kind)})
-		c.ok(err)
+		testkit.NoError(c.t, err)
 		t.Cleanup(part.Close)
 		cfg.Parts = append(cfg.Parts, part)
 	}
 	var err error
 	c.Shop, err = shop.Open(t.Context(), cfg)
-	c.ok(err)
+	testkit.NoError(c.t, err)
 	t.Cleanup(c.Close)
 	c.db, err = sql.Open("pgx", cfg.Parts[0].DSN())
-	c.ok(err)
+	testkit.NoError(c.t, err)
 	c.db.SetMaxIdleConns(32)
 	t.Cleanup(func() { c.db.Close() })
 	c.client, err = assent.New(assent.Config{Endpoints: c.Cluster.URLs(), Logger: slog.New(slog.NewTextHandler(&c.log, nil))})
-	c.ok(err)
+	testkit.NoError(c.t, err)
 	t.Cleanup(func() { c.client.Close() })
-	c.await("an agent that checks local commits", func() bool {
+	testkit.Poller{Timeout: stepTimeout}.Await(c.t, "an agent that checks local commits", func() bool {
 		registration, err := c.Cluster.Nodes[0].Get(t.Context(), "/v1/services/"+shop.PostgreSQL.Service)
 		return err == nil && bytes.Contains(registration, []byte("assent.check"))
 	})
 	return c
-}
-
-func (c *changedRows) ok(err error) {
-	c.t.Helper()
-	if err != nil {
-		c.t.Fatal(err)
-	}
-}
-
-func (c *changedRows) await(what string, done func() bool) {
-	c.t.Helper()
-	(&testShop{t: c.t, doing: "changing rows"}).await(what, done)
 }
 
 func accountKey(customer int) string { return fmt.Sprint("customer/", customer) }
@@ -153,21 +142,21 @@ func (c *changedRows) start(n, clients int, ways ...rowChange) (wait func()) {
 	return func() {
 		c.t.Helper()
 		all.Wait()
-		c.ok(ctx.Err())
+		testkit.NoError(c.t, ctx.Err())
 	}
 }
 
 // delivered returns, for each customer, the changes in the order of their commits and in the order of their events.
 func (c *changedRows) delivered() (commits, events [][]string) {
 	c.t.Helper()
-	c.ok(c.Settle(c.t.Context(), stepTimeout))
+	testkit.NoError(c.t, c.Settle(c.t.Context(), stepTimeout))
 	snapshot, err := c.Snapshot(c.t.Context())
-	c.ok(err)
+	testkit.NoError(c.t, err)
 	events = make([][]string, c.Customers)
 	seen := map[string]bool{}
 	for _, m := range snapshot.Stream.Messages {
 		var e shop.Event
-		c.ok(json.Unmarshal([]byte(m.Body), &e))
+		testkit.NoError(c.t, json.Unmarshal([]byte(m.Body), &e))
 		if !seen[m.ID] {
 			events[e.Customer] = append(events[e.Customer], e.Order)
 		}
@@ -225,7 +214,7 @@ func TestOnePhaseEventsFollowWritersThatLockTheSameKey(t *testing.T) {
 		}
 		return err
 	}
-	c.await("a commit in one phase", func() bool { // the declarations take a moment to apply
+	testkit.Poller{Timeout: stepTimeout}.Await(c.t, "a commit in one phase", func() bool { // the declarations take a moment to apply
 		return declared(c, t.Context(), assent.NewID(), 0) == nil && inOnePhase.Load() > 0
 	})
 	c.start(120, 6, declared, (*changedRows).reserveFirst, (*changedRows).ownBranch)()

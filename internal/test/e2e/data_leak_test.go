@@ -23,6 +23,7 @@ import (
 
 	"github.com/assent-tx/assent"
 	assentv1 "github.com/assent-tx/assent/api/assent/v1"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -72,7 +73,9 @@ func TestPayloadsAndSecretsDoNotLeak(t *testing.T) {
 	a.troubles(ctx)
 	a.badRequests(ctx, committed)
 	a.look(ctx)
-	_, metrics := requestBy(ctx, t, a.transport(""), "GET", "http://"+agent.listens()+"/metrics", "")
+	_, metrics := testkit.Request{
+		Method: "GET", URL: "http://" + agent.listens() + "/metrics", Transport: a.transport(""),
+	}.Send(ctx, t)
 	if !strings.Contains(metrics, "assent_") {
 		t.Errorf("the agent has no metrics: %s", metrics)
 	}
@@ -107,7 +110,9 @@ func (a *aviary) clean(where, text string) {
 func (a *aviary) ask(ctx context.Context, token, method, path, body string, want int) string {
 	a.t.Helper()
 	a.next++
-	status, answer := requestBy(ctx, a.t, a.transport(token), method, a.Nodes[a.next%len(a.Nodes)].URL+path, strings.ReplaceAll(body, "CANARY", canary))
+	status, answer := testkit.Request{
+		Method: method, URL: a.Nodes[a.next%len(a.Nodes)].URL + path, Body: strings.ReplaceAll(body, "CANARY", canary), Transport: a.transport(token),
+	}.Send(ctx, a.t)
 	if status != want {
 		a.t.Errorf("%s %s %s: status %d, want %d: %s", method, path, body, status, want, answer)
 	}
@@ -126,7 +131,7 @@ func (a *aviary) submit(ctx context.Context, sign string, operations ...string) 
 	a.ids = append(a.ids, id)
 	a.ask(ctx, a.shop, "POST", "/v1/transactions", fmt.Sprintf(`{"id":%q,"wait":"none","timeout":"2m","operations":[%s]}`, id, strings.Join(operations, ",")), 200)
 	path := "/v1/transactions/" + id
-	await(ctx, a.t, func() error {
+	testkit.EventuallyContext(ctx, a.t, func() error {
 		if seen := a.ask(ctx, a.analyst, "GET", path, "", 200); !strings.Contains(seen, sign) {
 			return fmt.Errorf("%s: no %s in %s", operations, sign, seen)
 		}
@@ -192,7 +197,7 @@ func (a *aviary) troubles(ctx context.Context) {
 	hazard := a.submit(ctx, `"payloads"`, carrying("contrary", `"CANARY"`))
 	a.submit(ctx, "last_error", acting("unfinished", "act", `"CANARY"`), acting("unwilling", "act", `"CANARY"`))
 	a.ask(ctx, a.shop, "POST", "/v1/transactions", `{"timeout":"500ms","operations":[`+carrying("garbled", `"CANARY"`)+`]}`, 200)
-	await(ctx, a.t, func() error { // failures are logged once they repeat
+	testkit.EventuallyContext(ctx, a.t, func() error { // failures are logged once they repeat
 		for _, line := range []string{"an action is not done yet", "phase=commit", "phase=undo"} {
 			if !strings.Contains(a.logs(), line) {
 				return fmt.Errorf("no log says %q", line)

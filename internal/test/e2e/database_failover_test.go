@@ -18,6 +18,7 @@ import (
 	"github.com/assent-tx/assent/internal/demo/ledger"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
 	"github.com/assent-tx/assent/internal/test/support/proxytest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
@@ -78,7 +79,7 @@ func eachDatabaseUnderLoad(t *testing.T, names []string, test func(ctx context.C
 			}
 			d.stop = func() {
 				stop()
-				failOn(t, <-done)
+				testkit.NoError(t, <-done)
 			}
 			test(ctx, t, d)
 		})
@@ -96,7 +97,7 @@ func (d *replicatedDatabase) startAgent(t *testing.T, node *serveproc.Process, s
 		if d.agent == "mysql" {
 			text = strings.ReplaceAll(text, "$1", "?")
 		}
-		failOn(t, os.WriteFile(file, []byte(text), 0o600))
+		testkit.NoError(t, os.WriteFile(file, []byte(text), 0o600))
 		agent.args = append(agent.args, "--operations", file)
 	}
 	agent.start(t, build(t))
@@ -135,7 +136,7 @@ func (d *databaseUnderLoad) audit(ctx context.Context, t *testing.T) int {
 	d.proceed()
 	d.stop()
 	var missing []string
-	await(ctx, t, func() error {
+	testkit.EventuallyContext(ctx, t, func() error {
 		missing = nil
 		applied, witnessed := setOf(d.applied()), setOf(d.witness.applied())
 		for id, outcome := range d.load.Told() {
@@ -223,7 +224,7 @@ func TestDatabaseFailoverLosesNothingWithASynchronousStandby(t *testing.T) {
 		if lost := d.audit(ctx, t); lost > 0 {
 			t.Errorf("%d commits were lost", lost)
 		}
-		failOn(t, d.node.Settled(ctx))
+		testkit.NoError(t, d.node.Settled(ctx))
 		if held := append(d.reserved(), d.prepared()...); len(held) > 0 {
 			t.Errorf("still prepared or reserved: %v", held)
 		}
@@ -251,8 +252,8 @@ func TestDatabaseRestoreReportsWhatTheBackupLacks(t *testing.T) {
 		for _, files := range []struct{ from, to string }{{d.data, backup}, {backup, d.data}} {
 			d.proceed()
 			d.crash()
-			failOn(t, os.RemoveAll(files.to))
-			failOn(t, exec.CommandContext(ctx, "cp", "-Rp", files.from, files.to).Run())
+			testkit.NoError(t, os.RemoveAll(files.to))
+			testkit.NoError(t, exec.CommandContext(ctx, "cp", "-Rp", files.from, files.to).Run())
 			d.restart()
 		}
 		if d.audit(ctx, t) == 0 {

@@ -14,6 +14,7 @@ import (
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
 	"github.com/assent-tx/assent/internal/test/support/proxytest"
 	"github.com/assent-tx/assent/internal/test/support/redistest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // replicatedDatabase is a primary that agents reach through a proxy, and that can get a standby.
@@ -40,13 +41,13 @@ const (
 func queryRows(ctx context.Context, t *testing.T, query func(context.Context, string, ...string) (string, error), database string, statements ...string) []string {
 	t.Helper()
 	out, err := query(ctx, database, statements...)
-	failOn(t, err)
+	testkit.NoError(t, err)
 	return strings.FieldsFunc(out, func(r rune) bool { return r == '\n' })
 }
 
 func awaitText(ctx context.Context, t *testing.T, want string, get func() string) {
 	t.Helper()
-	await(ctx, t, func() error {
+	testkit.EventuallyContext(ctx, t, func() error {
 		if got := get(); !strings.Contains(got, want) {
 			return fmt.Errorf("%q is missing from %q", want, got)
 		}
@@ -73,7 +74,7 @@ func replicatedPostgreSQLWith(ctx context.Context, t *testing.T, settings ...str
 	return &replicatedDatabase{
 		agent: "postgres", dsn: "postgres://postgres@" + front.Address + "/postgres?sslmode=disable",
 		data:  rows(primary, transferTable, "SHOW data_directory")[0],
-		crash: primary.Stop, restart: func() { failOn(t, primary.Restart()) },
+		crash: primary.Stop, restart: func() { testkit.NoError(t, primary.Restart()) },
 		query:    func(statements ...string) []string { return rows(primary, statements...) },
 		applied:  func() []string { return rows(primary, appliedTransfers) },
 		reserved: func() []string { return rows(primary, heldTransfers) },
@@ -82,17 +83,17 @@ func replicatedPostgreSQLWith(ctx context.Context, t *testing.T, settings ...str
 			standby, link := primary.Standby(t), proxytest.New(t, address(primary))
 			rows(standby, "ALTER SYSTEM SET primary_conninfo = 'host=127.0.0.1 port="+proxyPort(link)+" user=postgres application_name=linked'")
 			standby.Shutdown()
-			failOn(t, standby.Restart())
+			testkit.NoError(t, standby.Restart())
 			awaitText(ctx, t, "linked|streaming", func() string {
 				return fmt.Sprint(rows(primary, "SELECT application_name, state FROM pg_stat_replication"))
 			})
 			if synchronous {
-				failOn(t, primary.WaitFor(ctx, "linked"))
+				testkit.NoError(t, primary.WaitFor(ctx, "linked"))
 			}
 			return link, func() {
 				primary = standby
 				front.Redirect(address(standby)) // the agents see it while it is still read-only
-				failOn(t, standby.Promote(ctx))
+				testkit.NoError(t, standby.Promote(ctx))
 			}
 		},
 	}
@@ -108,7 +109,7 @@ func replicatedMySQL(ctx context.Context, t *testing.T) *replicatedDatabase {
 	return &replicatedDatabase{
 		agent: "mysql", dsn: "root@tcp(" + front.Address + ")/bank",
 		data:  filepath.Clean(rows(primary, "CREATE DATABASE bank", "USE bank", transferTable, "SELECT @@datadir")[0]),
-		crash: primary.Kill, restart: func() { failOn(t, primary.Restart()) },
+		crash: primary.Kill, restart: func() { testkit.NoError(t, primary.Restart()) },
 		query: func(statements ...string) []string {
 			return rows(primary, append([]string{"USE bank"}, statements...)...)
 		},
@@ -148,10 +149,10 @@ func replicatedRedis(ctx context.Context, t *testing.T) *replicatedDatabase {
 	front := proxytest.New(t, primary.Address)
 	return &replicatedDatabase{
 		agent: "redis", dsn: "redis://" + front.Address + "/0", data: primary.Dir(),
-		crash: primary.Kill, restart: func() { failOn(t, primary.Restart()) },
+		crash: primary.Kill, restart: func() { testkit.NoError(t, primary.Restart()) },
 		applied: func() []string {
 			ids, err := primary.Client(t, 0).Keys(ctx, "????????-????-????-????-????????????").Result()
-			failOn(t, err)
+			testkit.NoError(t, err)
 			return ids
 		},
 		replicate: func(bool) (*proxytest.Proxy, func()) {
@@ -162,7 +163,7 @@ func replicatedRedis(ctx context.Context, t *testing.T) *replicatedDatabase {
 			return link, func() {
 				primary = replica
 				front.Redirect(replica.Address)
-				failOn(t, client.Do(ctx, "REPLICAOF", "NO", "ONE").Err())
+				testkit.NoError(t, client.Do(ctx, "REPLICAOF", "NO", "ONE").Err())
 			}
 		},
 	}

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/demo/shop"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // fullDemo is a run of `assent demo --full` in a temporary directory of its own.
@@ -30,27 +31,21 @@ type fullDemo struct {
 // newFullDemo prepares a run that finds only the given broker. With ordinaryUser, root runs it as the user nobody.
 func newFullDemo(t *testing.T, broker *shop.Kind, ordinaryUser bool, flags ...string) *fullDemo {
 	t.Helper()
-	ok := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	// Other users must reach the programs and the directory, so neither can be in t.TempDir.
 	dir, err := os.MkdirTemp("", "e2e-")
-	ok(err)
+	testkit.NoError(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	d := &fullDemo{t: t, tmp: filepath.Join(dir, "tmp")}
-	ok(os.Chmod(dir, 0o755))
-	ok(os.Mkdir(d.tmp, 0o700))
-	ok(os.Chmod(d.tmp, 0o777|os.ModeSticky))
+	testkit.NoError(t, os.Chmod(dir, 0o755))
+	testkit.NoError(t, os.Mkdir(d.tmp, 0o700))
+	testkit.NoError(t, os.Chmod(d.tmp, 0o777|os.ModeSticky))
 	install := func(name, from string) {
 		program, err := os.ReadFile(from)
-		ok(err)
+		testkit.NoError(t, err)
 		syscall.ForkLock.RLock() // a child that inherited the open file would make it fail with ETXTBSY
 		defer syscall.ForkLock.RUnlock()
-		ok(os.WriteFile(filepath.Join(dir, name), program, 0o700))
-		ok(os.Chmod(filepath.Join(dir, name), 0o755))
+		testkit.NoError(t, os.WriteFile(filepath.Join(dir, name), program, 0o700))
+		testkit.NoError(t, os.Chmod(filepath.Join(dir, name), 0o755))
 	}
 	install("assent", build(t))
 	env := []string{"PATH=" + dir + ":" + os.Getenv("PATH"), "TMPDIR=" + d.tmp, "KAFKA_HOME=" + dir}
@@ -67,7 +62,7 @@ func newFullDemo(t *testing.T, broker *shop.Kind, ordinaryUser bool, flags ...st
 	d.Dir, d.Env, d.SysProcAttr = dir, env, &syscall.SysProcAttr{Setpgid: true}
 	if ordinaryUser && os.Geteuid() == 0 {
 		nobody, err := user.Lookup("nobody")
-		ok(err)
+		testkit.NoError(t, err)
 		uid, _ := strconv.Atoi(nobody.Uid)
 		gid, _ := strconv.Atoi(nobody.Gid)
 		d.SysProcAttr.Credential = &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}
@@ -96,10 +91,8 @@ func (d *fullDemo) checkNothingIsLeft() {
 		d.t.Errorf("files are left: %v, %v", files, err)
 	}
 	// Erlang's helper processes exit by themselves, when they notice that their VM has gone.
-	for deadline := time.Now().Add(time.Minute); len(d.processes()) > 0; time.Sleep(50 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			d.t.Fatalf("processes are left: %q", d.processes())
-		}
+	if !testkit.Poll(func() bool { return len(d.processes()) == 0 }) {
+		d.t.Fatalf("processes are left: %q", d.processes())
 	}
 }
 

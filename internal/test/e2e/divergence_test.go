@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
@@ -44,7 +45,7 @@ func newDivergence(t *testing.T, nodes int, checks string) divergence {
 	}
 	d := divergence{o: newOperator(t), cluster: clusterOf(t, prepare, 2, "--snapshot-bytes", "1MiB", "--log-level", "debug")}
 	ctx := d.o.ctx
-	failOn(t, d.Start(ctx, checks))
+	testkit.NoError(t, d.Start(ctx, checks))
 	d.connect()
 	d.bank.covered, d.mayDiverge = true, true
 	d.behindGate(ctx, "bank-a")
@@ -54,12 +55,12 @@ func newDivergence(t *testing.T, nodes int, checks string) divergence {
 	for shard := range uint32(2) {
 		submit := func(args string) { d.o.await("txn submit --id "+driver.NewID().At(shard, 2).String()+args+at, 0) }
 		submit(" --op mail/send=1 --label note=as-written")
-		failOn(t, d.Converged(ctx))
+		testkit.NoError(t, d.Converged(ctx))
 		for range 2 { // together they exceed --snapshot-bytes
 			submit(strings.Repeat(` --op mail/send="`+strings.Repeat("x", 90_000)+`"`, 6))
 		}
 		for _, n := range d.Nodes {
-			await(ctx, t, func() error { return hasSnapshot(n, shard) })
+			testkit.EventuallyContext(ctx, t, func() error { return hasSnapshot(n, shard) })
 		}
 	}
 	return d
@@ -84,15 +85,15 @@ func (d divergence) commitUntil(condition func() error) {
 	d.t.Helper()
 	l, working := d.newLoad(d.o.ctx)
 	d.oneShots(working, l, 2)
-	await(d.o.ctx, d.t, condition)
-	failOn(d.t, d.bank.progress(d.o.ctx, 20))
+	testkit.EventuallyContext(d.o.ctx, d.t, condition)
+	testkit.NoError(d.t, d.bank.progress(d.o.ctx, 20))
 	l.stop()
 }
 
 func (d divergence) restart(n *serveproc.Process, env ...string) {
 	d.t.Helper()
 	n.Terminate()
-	failOn(d.t, n.Start(d.o.ctx, env...))
+	testkit.NoError(d.t, n.Start(d.o.ctx, env...))
 }
 
 // awaitVerdicts checks that exactly the given replicas are set aside, while the bank keeps committing.
@@ -113,7 +114,7 @@ func (d divergence) awaitVerdicts(shardOf map[*serveproc.Process]int) {
 	d.o.await("status --url "+d.Nodes[0].URL, 2, want...)
 	for _, n := range d.Nodes {
 		_, faulty := shardOf[n]
-		await(d.o.ctx, d.t, func() error {
+		testkit.EventuallyContext(d.o.ctx, d.t, func() error {
 			body, err := n.Get(d.o.ctx, "/readyz/agents?strict")
 			if !faulty {
 				return err
@@ -155,7 +156,7 @@ func TestSnapshotBugInEveryNode(t *testing.T) {
 			d := newDivergence(t, nodes, quickHashChecks)
 			o, first := d.o, d.Nodes[0]
 			d.commitUntil(func() error { return comparedBothShards(first) })
-			failOn(t, d.Settled(o.ctx))
+			testkit.NoError(t, d.Settled(o.ctx))
 			file, data := filepath.Join(d.dir, "salvaged.backup"), filepath.Join(d.dir, "restored")
 			salvage := "backup --out " + file
 			for _, n := range d.Nodes {
@@ -163,8 +164,8 @@ func TestSnapshotBugInEveryNode(t *testing.T) {
 				salvage += " --data " + n.Data
 			}
 			for _, n := range d.Nodes {
-				failOn(t, os.Truncate(n.LogFile(), 0))
-				failOn(t, n.Launch(misreads(0), misreads(1)))
+				testkit.NoError(t, os.Truncate(n.LogFile(), 0))
+				testkit.NoError(t, n.Launch(misreads(0), misreads(1)))
 			}
 			o.await("status --url "+first.URL, 2, "No replica may lead shards 0 and 1", "backup --data DIR --accept-diverged")
 			for _, n := range d.Nodes {
@@ -209,11 +210,4 @@ func comparedBothShards(n *serveproc.Process) error {
 		}
 	}
 	return nil
-}
-
-func failOn(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
@@ -35,7 +36,7 @@ func sendMail(o operator, n *serveproc.Process, at, shards uint32, count uint64,
 func snapshotAll(o operator, nodes []*serveproc.Process, at, shards uint32) {
 	sendMail(o, nodes[0], at, shards, 2, 530_000)
 	for _, n := range nodes {
-		await(o.ctx, o.t, func() error { return hasSnapshot(n, at) })
+		testkit.EventuallyContext(o.ctx, o.t, func() error { return hasSnapshot(n, at) })
 	}
 }
 
@@ -53,22 +54,22 @@ func TestOnlyNodeIsRolledBackAfterAVerdict(t *testing.T) {
 				sendMail(o, n, at, 2, shard.DefaultConfig().HashCheckEntries, 1)
 			}
 			n.Terminate()
-			failOn(t, os.Truncate(n.LogFile(), 0))
-			failOn(t, n.Start(o.ctx)) // a new leader does not wait a minute for the first comparison
-			await(o.ctx, t, func() error { return comparedBothShards(n) })
+			testkit.NoError(t, os.Truncate(n.LogFile(), 0))
+			testkit.NoError(t, n.Start(o.ctx)) // a new leader does not wait a minute for the first comparison
+			testkit.EventuallyContext(o.ctx, t, func() error { return comparedBothShards(n) })
 
 			n.Terminate()
 			n.Use(o.binary)
-			failOn(t, n.Launch(misreads(1)))
+			testkit.NoError(t, n.Launch(misreads(1)))
 			o.await("status"+url, 2, "No replica may lead shard 1")
 			o.await("service put later --action send="+mailbox(t)+url, 0) // shard 0 leads
 
 			n.Terminate()
 			for _, name := range []string{"set-aside-1", "notes.json"} {
-				failOn(t, os.Remove(filepath.Join(n.Data, name)))
+				testkit.NoError(t, os.Remove(filepath.Join(n.Data, name)))
 			}
 			n.Use(old)
-			failOn(t, n.Start(o.ctx))
+			testkit.NoError(t, n.Start(o.ctx))
 			o.run("service get later"+url, 0)
 			o.run("txn list --label note=as-written -o json"+url, 0, "as-written")
 			sendMail(o, n, 1, 2, 1, 1)
@@ -89,12 +90,12 @@ func replaceUnderOldLeader(t *testing.T, r *release) {
 	c := clusterOf(t, func(_, dir string, nodes int, flags ...string) (*serveproc.Cluster, error) {
 		return serveproc.NewPlainCluster(old, dir, nodes, flags...)
 	}, 1, flags...)
-	failOn(t, c.Start(ctx))
+	testkit.NoError(t, c.Start(ctx))
 	c.connect()
 	first, url := c.Nodes[0], " --url "+c.Nodes[0].URL
 	awaitGate := func(n *serveproc.Process, want string) {
 		t.Helper()
-		await(ctx, t, func() error {
+		testkit.EventuallyContext(ctx, t, func() error {
 			if body, err := n.Get(ctx, "/readyz/agents?strict"); !strings.Contains(fmt.Sprint(string(body), err), want) {
 				return fmt.Errorf("the gate of %s does not say %q: %s: %w", n.Name, want, body, err)
 			}
@@ -105,7 +106,7 @@ func replaceUnderOldLeader(t *testing.T, r *release) {
 		t.Helper()
 		n.Terminate()
 		n.Use(current)
-		failOn(t, n.Start(ctx, misreads(0)))
+		testkit.NoError(t, n.Start(ctx, misreads(0)))
 	}
 	replaceLast := func(name string) {
 		t.Helper()
@@ -113,9 +114,9 @@ func replaceUnderOldLeader(t *testing.T, r *release) {
 		o.await("cluster remove "+c.Nodes[2].Name+url, 0)
 		joining := []string{"--node", name, "--peer", porttest.Address(t), "--join", c.members(ctx)[0].Peer}
 		n, err := serveproc.New(current, filepath.Join(c.dir, name), slices.Concat(flags, joining)...)
-		failOn(t, err)
+		testkit.NoError(t, err)
 		n.Name, c.Nodes[2] = name, n
-		failOn(t, n.Start(ctx, misreads(0)))
+		testkit.NoError(t, n.Start(ctx, misreads(0)))
 	}
 	const passes, diverged = `"ok"`, "replace the node, and do not roll it back"
 
@@ -128,7 +129,7 @@ func replaceUnderOldLeader(t *testing.T, r *release) {
 	sendMail(o, first, 0, 1, shard.DefaultConfig().HashCheckEntries, 1)
 	before := comparisons()
 	sendMail(o, first, 0, 1, shard.DefaultConfig().HashCheckEntries, 1)
-	await(ctx, t, func() error {
+	testkit.EventuallyContext(ctx, t, func() error {
 		if comparisons() == before {
 			return fmt.Errorf("the replicas were compared only %d times", before)
 		}
@@ -150,7 +151,7 @@ func replaceUnderOldLeader(t *testing.T, r *release) {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	for n, file := range stale {
-		await(ctx, t, func() error {
+		testkit.EventuallyContext(ctx, t, func() error {
 			if newestSnapshot(t, n) == file {
 				return fmt.Errorf("%s has no new snapshot", n.Name)
 			}
@@ -168,6 +169,6 @@ func replaceUnderOldLeader(t *testing.T, r *release) {
 
 func newestSnapshot(t *testing.T, n *serveproc.Process) string {
 	files, err := filepath.Glob(filepath.Join(n.Data, "snapshots", "0", "*.snap"))
-	failOn(t, err)
+	testkit.NoError(t, err)
 	return slices.Max(files)
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
@@ -31,7 +32,7 @@ func TestEnablingSecurityUnderLoadFailsNoTransfer(t *testing.T) {
 	answers := func(urls []string, token string, want int) {
 		t.Helper()
 		for _, url := range urls {
-			if status, answer := requestBy(ctx, t, c.transport(token), "GET", url+"/v1/services", ""); status != want {
+			if status, answer := (testkit.Request{Method: "GET", URL: url + "/v1/services", Transport: c.transport(token)}).Send(ctx, t); status != want {
 				t.Errorf("%s: status %d, want %d: %s", url, status, want, answer)
 			}
 		}
@@ -87,7 +88,7 @@ func (c *cluster) restartInTurn(ctx context.Context, env ...string) {
 func (c *cluster) shows(ctx context.Context, protection string) {
 	c.t.Helper()
 	for _, n := range c.Nodes {
-		await(ctx, c.t, func() error {
+		testkit.EventuallyContext(ctx, c.t, func() error {
 			view, err := n.Get(ctx, "/v1/cluster")
 			if err == nil && strings.Count(string(view), `"protection":"`+protection+`"`) != len(c.Nodes) {
 				err = fmt.Errorf("%s does not show all nodes as %s: %s", n.Name, protection, view)

@@ -4,7 +4,6 @@ package e2e
 
 import (
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -18,6 +17,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
@@ -127,19 +127,8 @@ func (c *cluster) registerInstantServices(ctx context.Context) (commits func() i
 	c.t.Cleanup(server.Close)
 	spec := fmt.Sprintf(`{"http":{"prepare":"%[1]s/prepare","commit":"%[1]s/commit","rollback":"%[1]s/rollback"}}`, server.URL)
 	for _, name := range instantServices {
-		request, err := http.NewRequestWithContext(ctx, http.MethodPut, c.Nodes[0].URL+"/v1/services/"+name, strings.NewReader(spec))
-		if err != nil {
-			c.t.Fatal(err)
-		}
-		request.Header.Set("Content-Type", "application/json")
-		request.Close = true
-		response, err := http.DefaultClient.Do(request)
-		if err != nil {
-			c.t.Fatal(err)
-		}
-		text, err := io.ReadAll(response.Body)
-		if err := errors.Join(err, response.Body.Close()); err != nil || response.StatusCode >= 300 {
-			c.t.Fatalf("register %s: %s, %v", name, text, err)
+		if status, text := testkit.Send(ctx, c.t, http.MethodPut, c.Nodes[0].URL+"/v1/services/"+name, spec); status >= 300 {
+			c.t.Fatalf("register %s: %d %s", name, status, text)
 		}
 	}
 	return func() int {

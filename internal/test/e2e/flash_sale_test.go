@@ -18,6 +18,7 @@ import (
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/test/support/mysqltest"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 const (
@@ -137,7 +138,7 @@ func openFlashSale(ctx context.Context, t *testing.T) *flashSale {
 			startDeclaredAgent(t, s.dir, "mysql", "payments", s.payments.DSN(s.database), salePayments, s.balance))
 	}
 	for i, agent := range s.agents {
-		await(ctx, t, func() error {
+		testkit.EventuallyContext(ctx, t, func() error {
 			_, stored := definiteResponse(ctx, t, http.MethodGet, s.Nodes[0].URL+"/v1/services/"+[]string{"stock", "payments"}[i%2], "")
 			if !strings.Contains(stored, agent.listens()) || !strings.Contains(stored, `"commute"`) || strings.Contains(stored, `"operations_pending":true`) {
 				return fmt.Errorf("the agent at %s is not registered with commute: %s", agent.listens(), stored)
@@ -170,14 +171,10 @@ func (s *flashSale) victims(ctx context.Context) []saleVictim {
 		}
 		list = append(list, saleVictim{agent.args[1] + " agent " + agent.listens(), true, kill, func() error {
 			agent.start(s.t, s.binary)
-			await(ctx, s.t, func() error { // any response shows that it has started
+			testkit.EventuallyContext(ctx, s.t, func() error { // any response shows that it has started
 				s.expectAgentsAlive()
-				client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: patience}
-				response, err := client.Get("http://" + agent.listens())
-				if err != nil {
-					return err
-				}
-				return response.Body.Close()
+				_, _, err := testkit.Request{URL: "http://" + agent.listens()}.Do(ctx)
+				return err
 			})
 			return nil
 		}})

@@ -28,6 +28,7 @@ import (
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/test/support/certtest"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
@@ -438,7 +439,7 @@ func (f *fleet) finish(ctx context.Context) {
 
 func (f *fleet) awaitRemoval(ctx context.Context, s *fleetService) {
 	for { // request fails the test once ctx has ended
-		if status, _ := request(ctx, f.t, http.MethodGet, f.Nodes[0].URL+"/v1/services/"+s.service, ""); status == http.StatusNotFound {
+		if status, _ := testkit.Send(ctx, f.t, http.MethodGet, f.Nodes[0].URL+"/v1/services/"+s.service, ""); status == http.StatusNotFound {
 			return
 		}
 		time.Sleep(20 * time.Millisecond)

@@ -25,6 +25,7 @@ import (
 	"github.com/assent-tx/assent/internal/test/support/grpctest"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
 	"github.com/assent-tx/assent/internal/test/support/proxytest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // grpcRegistration has the action of grpctest.Charge. oldNew changes its types.
@@ -51,7 +52,7 @@ func TestGRPCSagasStayBalancedUnderFaults(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer db.Close()
-	await(ctx, t, func() error {
+	testkit.EventuallyContext(ctx, t, func() error {
 		_, err := db.ExecContext(ctx, `INSERT INTO stock VALUES ('pen', 1000000, 0, 0)`)
 		return err
 	})
@@ -121,7 +122,7 @@ func TestGRPCSagasStayBalancedUnderFaults(t *testing.T) {
 		}
 		return n
 	}
-	await(ctx, t, func() error { // the last confirms may still be in the outbox
+	testkit.EventuallyContext(ctx, t, func() error { // the last confirms may still be in the outbox
 		if sold, reserved := number(`SELECT sum(sold) FROM stock`), number(`SELECT sum(reserved) FROM stock`); sold != c.bank.committed.Load() || reserved != 0 {
 			return fmt.Errorf("%d sold and %d reserved after %d commits", sold, reserved, c.bank.committed.Load())
 		}
@@ -173,7 +174,7 @@ func TestGRPCUndoSurvivesARestartARestoreAndAnAddedField(t *testing.T) {
 		"": `{"operations":[` + withFee + `]}`, ":batch": `{"operations":[` + withFee + "]}\n",
 		":begin": `{"check":` + withFee + `}`, "/" + open + "/operations": `{"step":1,"operations":[` + withFee + `]}`,
 	} {
-		if _, response := request(ctx, t, http.MethodPost, node.URL+"/v1/transactions"+path, body); !strings.Contains(response, `unknown field \"fee\"`) {
+		if _, response := testkit.Send(ctx, t, http.MethodPost, node.URL+"/v1/transactions"+path, body); !strings.Contains(response, `unknown field \"fee\"`) {
 			t.Errorf("/v1/transactions%s responds to a wrong payload with %s", path, response)
 		}
 	}
@@ -189,7 +190,7 @@ func TestGRPCUndoSurvivesARestartARestoreAndAnAddedField(t *testing.T) {
 	if err := node.Start(ctx); err != nil {
 		t.Fatal(err)
 	}
-	await(ctx, t, func() error {
+	testkit.EventuallyContext(ctx, t, func() error {
 		if findings, _ := node.Get(ctx, "/v1/findings"); !strings.Contains(string(findings), "Its server lacks the method") {
 			return fmt.Errorf("status does not name the cause: %s", findings)
 		}
@@ -200,7 +201,7 @@ func TestGRPCUndoSurvivesARestartARestoreAndAnAddedField(t *testing.T) {
 	node.Kill()
 	command(ctx, t, binary, "", "restore", "--from", backup, "--data", restored, "--node", "node-1")
 	node = serve(ctx, t, binary, restored)
-	if _, response := submitTo(ctx, t, node.URL, `{"operations":[`+withFee+`]}`); !strings.Contains(response, `unknown field \"fee\"`) {
+	if _, response := testkit.Send(ctx, t, http.MethodPost, node.URL+"/v1/transactions", `{"operations":[`+withFee+`]}`); !strings.Contains(response, `unknown field \"fee\"`) {
 		t.Errorf("the restored node has lost the types: %s", response)
 	}
 	must200(ctx, t, http.MethodPut, node.URL+"/v1/services/pay", grpcRegistration(l.Addr().String(),
@@ -245,7 +246,7 @@ func TestGRPCActionsAreAcceptedOnlyAfterUpgrade(t *testing.T) {
 			}
 		}
 		c.restart(ctx, (leader+2)%3, 1)
-		await(ctx, t, func() error {
+		testkit.EventuallyContext(ctx, t, func() error {
 			if code, body := register(leader); code != http.StatusOK || !strings.Contains(body, grpctest.UndoRequest) {
 				return fmt.Errorf("after the upgrade: status %d: %s", code, body)
 			}

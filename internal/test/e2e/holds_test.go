@@ -18,6 +18,7 @@ import (
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/demo/ledger"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
@@ -68,7 +69,7 @@ func (s *heldShop) start(service string) *child {
 
 func (s *heldShop) number(query string) int {
 	n, err := strconv.ParseFloat(s.query(query)[0], 64)
-	failOn(s.t, err)
+	testkit.NoError(s.t, err)
 	return int(n)
 }
 
@@ -117,7 +118,7 @@ func (s *heldShop) crashUnder(ctx context.Context, load *ledger.Load, agents []*
 	proceed()
 	s.node.Kill()
 	whileNodeIsDown()
-	failOn(t, s.node.Start(ctx))
+	testkit.NoError(t, s.node.Start(ctx))
 	proceed()
 	s.crash()
 	s.restart()
@@ -128,8 +129,8 @@ func (s *heldShop) crashUnder(ctx context.Context, load *ledger.Load, agents []*
 	promote()
 	proceed()
 	stop()
-	failOn(t, <-done)
-	failOn(t, s.node.Settled(ctx))
+	testkit.NoError(t, <-done)
+	testkit.NoError(t, s.node.Settled(ctx))
 }
 
 func TestHoldsAddUpDespiteCrashes(t *testing.T) {
@@ -196,7 +197,7 @@ func TestHoldsAreEndedByAnOlderAgent(t *testing.T) {
 			for _, transaction := range open {
 				definiteResponse(ctx, t, http.MethodPost, s.node.URL+"/v1/transactions/"+transaction[0]+"/commit", `{"wait":"decided"}`)
 			}
-			failOn(t, s.node.Settled(ctx))
+			testkit.NoError(t, s.node.Settled(ctx))
 			taken := heldStock - s.number("SELECT stock FROM item WHERE id = 0")
 			if held := s.number("SELECT sum(amount) FROM " + s.holds + " WHERE used_by IS NULL"); taken != 5 || held != 4 {
 				t.Errorf("%d are taken, and %d of them held; want 5 and 4", taken, held)
@@ -270,7 +271,7 @@ func TestHoldsAtScale(t *testing.T) {
 		s.start("stock")
 		registered(ctx, t, s.node, []string{"stock"})
 		client, err := assent.New(assent.Config{Endpoints: []string{s.node.URL}})
-		failOn(t, err)
+		testkit.NoError(t, err)
 		defer client.Close()
 		b := &holdBench{heldShop: s, client: client}
 		b.compare(ctx, "without other holds")

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // No node of a mixed cluster may drop a key, whichever version receives the request or leads.
@@ -35,7 +37,7 @@ func TestIdempotencyKeysAreAcceptedOnlyAfterUpgrade(t *testing.T) {
 			}
 		}
 		c.restart(ctx, 2, 1)
-		await(ctx, t, func() error {
+		testkit.EventuallyContext(ctx, t, func() error {
 			if status, body := begin(0); status != http.StatusOK || !strings.Contains(body, `"idempotency_key":"order/4711"`) {
 				return fmt.Errorf("after the upgrade: status %d: %s", status, body)
 			}

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // releaseOnHosts passes the path of the latest release's binary to the test process on the hosts.
@@ -41,11 +43,9 @@ func impairLeader(t *testing.T, h hosts, binary string) {
 	await := func(what string, ok func() bool) {
 		t.Helper()
 		began := time.Now()
-		for !ok() {
-			if time.Since(began) > 90*time.Second {
-				t.Fatalf("timed out until %s:\n%s%s", what, command("status"), command("cluster", "status"))
-			}
-			time.Sleep(200 * time.Millisecond)
+		poller := testkit.Poller{Timeout: 90 * time.Second, Interval: 200 * time.Millisecond}
+		if !poller.Poll(ok) {
+			t.Fatalf("timed out until %s:\n%s%s", what, command("status"), command("cluster", "status"))
 		}
 		t.Logf("%s after %v", what, time.Since(began).Round(100*time.Millisecond))
 	}

@@ -14,7 +14,6 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -26,6 +25,7 @@ import (
 	"github.com/assent-tx/assent/internal/test/support/mysqltest"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
 	"github.com/assent-tx/assent/internal/test/support/redistest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 	"github.com/assent-tx/assent/participant"
 )
@@ -79,17 +79,6 @@ func startAgentFleet(ctx context.Context, t *testing.T, server *mysqltest.Server
 	return f
 }
 
-func waitUntil(ctx context.Context, t *testing.T, what string, condition func() bool) {
-	t.Helper()
-	for !condition() {
-		select {
-		case <-ctx.Done():
-			t.Fatalf("timed out waiting until %s", what)
-		case <-time.After(20 * time.Millisecond):
-		}
-	}
-}
-
 // instanceNames returns the instances of a service, or nil if the node does not respond with them.
 func instanceNames(ctx context.Context, node *serveproc.Process, service string) (names []string) {
 	body, _ := node.Get(ctx, "/v1/services/"+service)
@@ -116,25 +105,15 @@ func (f *agentFleet) startAgent(ctx context.Context, i int) {
 		}
 	})
 	f.agents[i] = c
-	waitUntil(ctx, f.t, "the agent is an instance", func() bool { return slices.Contains(instanceNames(ctx, f.coordinator, "sales"), c.listens()) })
+	testkit.AwaitContext(ctx, f.t, "the agent is an instance", func() bool {
+		return slices.Contains(instanceNames(ctx, f.coordinator, "sales"), c.listens())
+	})
 }
 
 // metric returns the value of one of an agent's series.
 func (f *agentFleet) metric(i int, series string) int {
 	f.t.Helper()
-	resp, err := http.Get("http://" + f.agents[i].listens() + "/metrics")
-	if err != nil {
-		f.t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	text, _ := io.ReadAll(resp.Body)
-	_, rest, _ := strings.Cut(string(text), "\nassent_agent_"+series+" ")
-	value, _, _ := strings.Cut(rest, "\n")
-	n, err := strconv.Atoi(value)
-	if err != nil {
-		f.t.Fatalf("%s: %v", series, err)
-	}
-	return n
+	return int(testkit.Metric(f.t, testkit.Get(f.t, "http://"+f.agents[i].listens()+"/metrics"), "assent_agent_"+series))
 }
 
 const (
@@ -184,7 +163,7 @@ func (f *agentFleet) startLoad(ctx context.Context) (stop func()) {
 func (f *agentFleet) awaitWork(ctx context.Context, i int) {
 	f.t.Helper()
 	goal := f.metric(i, yesVotesSeries) + 10
-	waitUntil(ctx, f.t, "the agent prepares branches", func() bool { return f.t.Failed() || f.metric(i, yesVotesSeries) >= goal })
+	testkit.AwaitContext(ctx, f.t, "the agent prepares branches", func() bool { return f.t.Failed() || f.metric(i, yesVotesSeries) >= goal })
 }
 
 // audit checks that nothing stays prepared, and that exactly the committed sales are stored.
@@ -288,7 +267,7 @@ func killOfAPreparedBranchHolder(ctx context.Context, t *testing.T, f *agentFlee
 	defer close(f.release)
 	sale.Go(func() { f.sell(ctx, "hold") })
 	holder := -1
-	waitUntil(ctx, t, "the branch is prepared", func() bool {
+	testkit.AwaitContext(ctx, t, "the branch is prepared", func() bool {
 		holder = slices.IndexFunc([]int{0, 1, 2}, func(i int) bool { return f.metric(i, yesVotesSeries) > 0 })
 		prepared, err := f.server.Query(ctx, f.database, "XA RECOVER")
 		return holder >= 0 && err == nil && prepared != ""
@@ -322,7 +301,7 @@ func TestAgentsOfSeveralNodesAreInstances(t *testing.T) {
 			}
 		}
 	}
-	waitUntil(ctx, t, "each node's agent is an instance", instances(3))
+	testkit.AwaitContext(ctx, t, "each node's agent is an instance", instances(3))
 	sell()
 	if code := stopping.Terminate(); code != 0 {
 		t.Errorf("exit code %d", code)
@@ -330,7 +309,7 @@ func TestAgentsOfSeveralNodesAreInstances(t *testing.T) {
 	if log := stopping.LogText(); strings.Contains(log, "could not be deregistered") {
 		t.Errorf("the agent was left to expire:\n%s", log)
 	}
-	waitUntil(ctx, t, "the stopped node's agent is gone", instances(2))
+	testkit.AwaitContext(ctx, t, "the stopped node's agent is gone", instances(2))
 	sell()
 	if sold := server.Client(t, 0).Get(ctx, "sold").Val(); sold != "12" {
 		t.Errorf("%s sales, want 12", sold)

@@ -7,12 +7,11 @@ import (
 	"fmt"
 	"hash/crc32"
 	"net/http"
-	"regexp"
-	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/assent-tx/assent/internal/demo/ledger"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 const (
@@ -75,14 +74,5 @@ func TestLargeGroupsAddUpDespiteCrashes(t *testing.T) {
 func meanGroupSize(ctx context.Context, t *testing.T, agent *child) float64 {
 	t.Helper()
 	_, metrics := definiteResponse(ctx, t, http.MethodGet, "http://"+agent.listens()+"/metrics", "")
-	counter := func(name string) float64 {
-		match := regexp.MustCompile(`(?m)^` + name + `\S* (\S+)$`).FindStringSubmatch(metrics)
-		if match == nil {
-			t.Fatalf("the agent does not export %s", name)
-		}
-		value, err := strconv.ParseFloat(match[1], 64)
-		failOn(t, err)
-		return value
-	}
-	return counter("assent_agent_grouped_calls_total") / max(counter("assent_agent_groups_total"), 1)
+	return testkit.Metric(t, metrics, "assent_agent_grouped_calls_total") / max(testkit.Metric(t, metrics, "assent_agent_groups_total"), 1)
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
@@ -50,10 +51,10 @@ func startZonedShop(ctx context.Context, t *testing.T) *zonedShop {
 	s.connect()
 	var err error
 	s.orders, err = sql.Open("pgx", s.server.DSN("shop"))
-	failOn(t, err)
+	testkit.NoError(t, err)
 	t.Cleanup(func() { _ = s.orders.Close() })
 	s.leader, err = s.AwaitLeader(ctx, 0, nil)
-	failOn(t, err)
+	testkit.NoError(t, err)
 	s.followers = s.Others(s.leader)
 	s.awaitOrders(ctx)
 	s.awaitOK(ctx, s.leader)
@@ -62,7 +63,7 @@ func startZonedShop(ctx context.Context, t *testing.T) *zonedShop {
 
 func (s *zonedShop) sql(ctx context.Context, database string, statements ...string) {
 	s.t.Helper()
-	failOn(s.t, s.server.SQL(ctx, database, statements...))
+	testkit.NoError(s.t, s.server.SQL(ctx, database, statements...))
 }
 
 func (s *zonedShop) file(n *serveproc.Process, name string) string {
@@ -72,7 +73,7 @@ func (s *zonedShop) file(n *serveproc.Process, name string) string {
 func (s *zonedShop) write(n *serveproc.Process, name, text string) (path string) {
 	s.t.Helper()
 	path = s.file(n, name)
-	failOn(s.t, os.WriteFile(path, []byte(text), 0o600))
+	testkit.NoError(s.t, os.WriteFile(path, []byte(text), 0o600))
 	return path
 }
 
@@ -91,14 +92,14 @@ func (s *zonedShop) configure(ctx context.Context, n *serveproc.Process, zone st
 }
 
 func (s *zonedShop) launch(n *serveproc.Process) {
-	failOn(s.t, n.Launch("ASSENT_CONFIG="+s.file(n, "node.yaml")))
+	testkit.NoError(s.t, n.Launch("ASSENT_CONFIG="+s.file(n, "node.yaml")))
 }
 
 // awaitGate waits as the upgrade guide says.
 func (s *zonedShop) awaitGate(ctx context.Context, n *serveproc.Process) {
 	s.t.Helper()
-	failOn(s.t, n.Ready(ctx))
-	await(ctx, s.t, func() error {
+	testkit.NoError(s.t, n.Ready(ctx))
+	testkit.EventuallyContext(ctx, s.t, func() error {
 		_, err := n.Get(ctx, "/readyz/agents?strict")
 		return err
 	})
@@ -127,9 +128,9 @@ func (s *zonedShop) order(ctx context.Context) error {
 // awaitOrders waits for one order to succeed. The following ones must succeed too.
 func (s *zonedShop) awaitOrders(ctx context.Context) {
 	s.t.Helper()
-	await(ctx, s.t, func() error { return s.order(ctx) })
+	testkit.EventuallyContext(ctx, s.t, func() error { return s.order(ctx) })
 	for range 10 {
-		failOn(s.t, s.order(ctx))
+		testkit.NoError(s.t, s.order(ctx))
 	}
 }
 
@@ -154,7 +155,7 @@ func statusError(ctx context.Context, n *serveproc.Process) error {
 
 func (s *zonedShop) awaitOK(ctx context.Context, n *serveproc.Process) {
 	s.t.Helper()
-	await(ctx, s.t, func() error { return statusError(ctx, n) })
+	testkit.EventuallyContext(ctx, s.t, func() error { return statusError(ctx, n) })
 }
 
 // awaitFinding waits for a severity and kind, such as "warning node_down", for as long as an operator should have to.
@@ -163,7 +164,7 @@ func (s *zonedShop) awaitFinding(ctx context.Context, want string) {
 	minute, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	began := time.Now()
-	await(minute, s.t, func() error {
+	testkit.EventuallyContext(minute, s.t, func() error {
 		found, err := findingsAt(ctx, s.leader)
 		if err == nil && !strings.Contains(fmt.Sprint(found), "{"+want) {
 			err = fmt.Errorf("want %s, got %v", want, found)
@@ -175,7 +176,7 @@ func (s *zonedShop) awaitFinding(ctx context.Context, want string) {
 
 func (s *zonedShop) awaitNoFinding(ctx context.Context) {
 	s.t.Helper()
-	await(ctx, s.t, func() error {
+	testkit.EventuallyContext(ctx, s.t, func() error {
 		found, err := findingsAt(ctx, s.leader)
 		found = slices.DeleteFunc(found, func(f statusFinding) bool { return f.Kind == "history_gap" }) // a new node copies the history
 		if len(found) > 0 {

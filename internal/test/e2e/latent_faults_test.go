@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
@@ -34,18 +35,18 @@ var latentFaults = []struct {
 	}},
 	{"the database restarts", "", func(_ context.Context, s *zonedShop) {
 		s.server.Shutdown()
-		failOn(s.t, s.server.Restart())
+		testkit.NoError(s.t, s.server.Restart())
 	}},
 	{"nodes crash and return without agents", "warning instance_failing", func(ctx context.Context, s *zonedShop) {
 		for _, n := range s.followers {
 			n.Kill()
-			failOn(s.t, n.Start(ctx, "ASSENT_ZONE=zone-"+n.Name))
+			testkit.NoError(s.t, n.Start(ctx, "ASSENT_ZONE=zone-"+n.Name))
 		}
 	}},
 	{"nodes restart without agents", "warning agent_down", func(ctx context.Context, s *zonedShop) {
 		for _, n := range s.followers {
 			n.Terminate()
-			failOn(s.t, n.Start(ctx, "ASSENT_ZONE=zone-"+n.Name))
+			testkit.NoError(s.t, n.Start(ctx, "ASSENT_ZONE=zone-"+n.Name))
 		}
 		s.leader.Terminate() // the last node of a rollout must not take the evidence with it
 		s.launch(s.leader)
@@ -56,7 +57,7 @@ var latentFaults = []struct {
 		n.Terminate()
 		s.write(n, "payments.yaml", "operations:\n  debit: {take: account.absent, by: customer}\n")
 		s.launch(n)
-		failOn(s.t, n.Ready(ctx))
+		testkit.NoError(s.t, n.Ready(ctx))
 	}},
 	{"a follower loses a privilege", "warning operation_disabled", func(ctx context.Context, s *zonedShop) {
 		role := s.followers[0].Name
@@ -70,7 +71,7 @@ var latentFaults = []struct {
 			"GRANT ALL ON ALL TABLES IN SCHEMA public TO second")
 		s.write(n, "shop.dsn", strings.Replace(s.dsn(n, "shop"), n.Name+"@", "second@", 1))
 		s.launch(n)
-		await(ctx, s.t, func() error {
+		testkit.EventuallyContext(ctx, s.t, func() error {
 			_, err := n.Get(ctx, "/readyz/agents")
 			return err
 		})
@@ -83,26 +84,26 @@ var latentFaults = []struct {
 			n.Terminate()
 			s.write(n, "payments.dsn", s.dsn(n, "absent"))
 			s.launch(n)
-			failOn(s.t, n.Ready(ctx))
+			testkit.NoError(s.t, n.Ready(ctx))
 		}
 	}},
 	{"a node hangs", "warning node_down", func(ctx context.Context, s *zonedShop) {
-		failOn(s.t, syscall.Kill(s.followers[0].Pid(), syscall.SIGSTOP))
+		testkit.NoError(s.t, syscall.Kill(s.followers[0].Pid(), syscall.SIGSTOP))
 		s.awaitOrders(ctx)
 	}},
 	{"an operations file is broken", "warning file_unusable", func(_ context.Context, s *zonedShop) {
 		s.write(s.followers[0], "payments.yaml", "operations:\n  debit: {take: account.balance, by: customer, mni: 10}\n")
 	}},
 	{"an operations file is deleted", "warning file_unusable", func(_ context.Context, s *zonedShop) {
-		failOn(s.t, os.Remove(s.file(s.leader, "shop.yaml")))
+		testkit.NoError(s.t, os.Remove(s.file(s.leader, "shop.yaml")))
 	}},
 	{"a follower's directory is deleted", "critical file_unusable", func(ctx context.Context, s *zonedShop) {
-		await(ctx, s.t, func() error { return os.RemoveAll(s.followers[0].Data) })
+		testkit.EventuallyContext(ctx, s.t, func() error { return os.RemoveAll(s.followers[0].Data) })
 	}},
 	{"the leader's directory is deleted", "critical file_unusable", func(ctx context.Context, s *zonedShop) {
-		await(ctx, s.t, func() error { return os.RemoveAll(s.leader.Data) })
+		testkit.EventuallyContext(ctx, s.t, func() error { return os.RemoveAll(s.leader.Data) })
 		_, err := s.AwaitLeader(ctx, 0, s.leader)
-		failOn(s.t, err)
+		testkit.NoError(s.t, err)
 		s.awaitOrders(ctx)
 	}},
 	{"a lost node is not replaced", "warning voters_missing", func(ctx context.Context, s *zonedShop) {
@@ -139,7 +140,7 @@ func TestOKMeansThatTheNextFailoverWorks(t *testing.T) {
 				return
 			}
 			leader, err := s.AwaitLeader(ctx, 0, nil)
-			failOn(s.t, err)
+			testkit.NoError(s.t, err)
 			leader.Kill()
 			s.awaitOrders(ctx)
 		})
@@ -167,7 +168,7 @@ func ordinaryDay(ctx context.Context, s *zonedShop) {
 	s.staysOK(ctx, "maintenance", func() {
 		s.run(ctx, "", "cluster", "drain", s.leader.Name)
 		_, err := s.AwaitLeader(ctx, 0, s.leader)
-		failOn(s.t, err)
+		testkit.NoError(s.t, err)
 		s.run(ctx, "", "cluster", "undrain", s.leader.Name)
 	})
 	for _, n := range s.Nodes { // while a node is stopped, a failover would not work, so status may say so
@@ -191,7 +192,7 @@ func ordinaryDay(ctx context.Context, s *zonedShop) {
 		for i, name := range []string{"n4", "n5"} {
 			n, err := serveproc.New(s.binary, filepath.Join(s.dir, name), "--node", name, "--election-timeout", "2s",
 				"--peer", porttest.Address(s.t), "--join", s.members(ctx)[0].Peer)
-			failOn(s.t, err)
+			testkit.NoError(s.t, err)
 			n.Name, s.Nodes = name, append(s.Nodes, n)
 			s.configure(ctx, n, "zone-"+s.Nodes[i].Name)
 			s.write(n, "payments.yaml", changed)

@@ -19,6 +19,7 @@ import (
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
 	"github.com/assent-tx/assent/internal/test/support/proxytest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 const (
@@ -125,7 +126,7 @@ func openLedger(ctx context.Context, t *testing.T) *ledgerRun {
 		l.agents = append(l.agents, startDeclaredAgent(t, l.dir, "postgres", "ledger", dsn, operations, l.balance))
 	}
 	for _, agent := range append([]*child{fees}, l.agents...) {
-		await(ctx, t, func() error {
+		testkit.EventuallyContext(ctx, t, func() error {
 			_, stored := definiteResponse(ctx, t, http.MethodGet, l.Nodes[0].URL+"/v1/services/"+agent.args[3], "")
 			if !strings.Contains(stored, agent.listens()) || !strings.Contains(stored, `"commute"`) {
 				return fmt.Errorf("the agent at %s is not registered with commute: %s", agent.listens(), stored)
@@ -137,17 +138,12 @@ func openLedger(ctx context.Context, t *testing.T) *ledgerRun {
 }
 
 func (l *ledgerRun) awaitHealthy(ctx context.Context, agent *child) {
-	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: patience}
-	await(ctx, l.t, func() error {
-		response, err := client.Get("http://" + agent.listens() + "/healthz")
-		if err != nil {
-			return err
+	testkit.EventuallyContext(ctx, l.t, func() error {
+		status, _, err := testkit.Request{URL: "http://" + agent.listens() + "/healthz"}.Do(ctx)
+		if err == nil && status != http.StatusOK {
+			return fmt.Errorf("the agent at %s responds with %d", agent.listens(), status)
 		}
-		defer response.Body.Close()
-		if response.StatusCode != http.StatusOK {
-			return fmt.Errorf("the agent at %s responds with %s", agent.listens(), response.Status)
-		}
-		return nil
+		return err
 	})
 }
 

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // The stages of an order that a local commit decides.
@@ -138,10 +139,10 @@ func freezingApplication(t *testing.T, driver, dsn, order, stage string) {
 		}
 	}
 	db, err := sql.Open(driver, dsn)
-	failOn(t, err)
+	testkit.NoError(t, err)
 	defer db.Close()
 	client, err := assent.New(assent.Config{HTTPClient: &http.Client{Transport: afterSubmission(func() { reach(stageSubmitted) })}})
-	failOn(t, err)
+	testkit.NoError(t, err)
 	defer http.DefaultClient.CloseIdleConnections()
 	defer client.Close()
 	outcome := "failed"

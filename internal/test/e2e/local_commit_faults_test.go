@@ -23,6 +23,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/test/support/porttest"
 	"github.com/assent-tx/assent/internal/test/support/proxytest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -59,9 +60,9 @@ func TestLocalCommitsStayAtomicUnderFaults(t *testing.T) {
 			s.round(ctx, "leaders", func() {
 				for shard := range uint32(2) {
 					leader, err := s.AwaitLeader(ctx, shard, nil)
-					failOn(t, err)
+					testkit.NoError(t, err)
 					leader.Kill()
-					failOn(t, leader.Start(ctx, hashChecks))
+					testkit.NoError(t, leader.Start(ctx, hashChecks))
 				}
 			})
 			s.round(ctx, "agents", func() {
@@ -96,7 +97,7 @@ func startDecidingShop(ctx context.Context, t *testing.T, kind string) *deciding
 	s.start(ctx)
 	file := filepath.Join(s.dir, "bank.yaml")
 	_, reserving, _ := strings.Cut(transferOperations, "  reserving:")
-	failOn(t, os.WriteFile(file, []byte("operations:\n  reserving:"+reserving), 0o600))
+	testkit.NoError(t, os.WriteFile(file, []byte("operations:\n  reserving:"+reserving), 0o600))
 	s.agents = []*child{s.startAgent("shop", s.orders), s.startAgent("bank", s.payments, "--operations", file)}
 	mail := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var order string
@@ -110,7 +111,7 @@ func startDecidingShop(ctx context.Context, t *testing.T, kind string) *deciding
 	}))
 	t.Cleanup(mail.Close)
 	registration := participant.Registration{Actions: map[string]participant.ActionEndpoints{"send": {Do: mail.URL}}}
-	failOn(t, participant.Register(ctx, nil, s.Nodes[0].URL, "mail", registration))
+	testkit.NoError(t, participant.Register(ctx, nil, s.Nodes[0].URL, "mail", registration))
 	registered(ctx, t, s.Nodes[0], []string{"shop", "bank"})
 	return s
 }
@@ -133,7 +134,7 @@ var orderCalls = []string{"", reservingFirst}
 // startLoad keeps orders in flight, so that faults also strike within steps.
 func (s *decidingShop) startLoad(ctx context.Context) (stop func()) {
 	db, err := sql.Open(s.driver, s.orders.dsn)
-	failOn(s.t, err)
+	testkit.NoError(s.t, err)
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	for client := range 6 {
@@ -185,7 +186,7 @@ func (s *decidingShop) round(ctx context.Context, name string, fault func()) {
 	}
 	output := func(order string) string {
 		text, err := os.ReadFile(applications[order].log)
-		failOn(s.t, err)
+		testkit.NoError(s.t, err)
 		return string(text)
 	}
 	for order := range applications {
@@ -204,7 +205,7 @@ func (s *decidingShop) round(ctx context.Context, name string, fault func()) {
 	fault()
 
 	// The coordinator ends these without their applications, so one of those wakes up with a late mark.
-	await(ctx, s.t, func() error {
+	testkit.EventuallyContext(ctx, s.t, func() error {
 		held := setOf(s.payments.reserved())
 		for _, order := range abandoned {
 			if held[order] {
@@ -230,9 +231,9 @@ func (s *decidingShop) round(ctx context.Context, name string, fault func()) {
 func (s *decidingShop) audit(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	failOn(s.t, s.Settled(ctx))
+	testkit.NoError(s.t, s.Settled(ctx))
 	orders := s.orders.applied()
-	await(ctx, s.t, func() error {
+	testkit.EventuallyContext(ctx, s.t, func() error {
 		if held := s.payments.reserved(); len(held) > 0 {
 			return fmt.Errorf("still reserved: %v", held)
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"net/http/httptest"
 	"os/exec"
@@ -15,6 +14,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // ledgerChild is `assent ledger` with a book on disk.
@@ -33,20 +33,11 @@ func newLedgerChild(t *testing.T, name, coordinator string) *ledgerChild {
 }
 
 func (l *ledgerChild) balance(ctx context.Context, account int) string {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprint(l.url, "/accounts/", account), nil)
+	_, text, err := testkit.Request{URL: fmt.Sprint(l.url, "/accounts/", account)}.Do(ctx)
 	if err != nil {
 		return err.Error()
 	}
-	res, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return err.Error()
-	}
-	defer res.Body.Close()
-	text, err := io.ReadAll(res.Body)
-	if err != nil {
-		return err.Error()
-	}
-	return string(text)
+	return text
 }
 
 // A participant dies with a prepared branch, which the operator settles. Its keys are released
@@ -67,13 +58,12 @@ func TestSettlingALostParticipantReleasesItsKeys(t *testing.T) {
 	}
 	await := func(says string, ask func() string) {
 		t.Helper()
-		for said := ask(); !strings.Contains(said, says); said = ask() {
-			select {
-			case <-ctx.Done():
-				t.Fatalf("timed out waiting for %q in:\n%s", says, said)
-			case <-time.After(20 * time.Millisecond):
+		testkit.EventuallyContext(ctx, t, func() error {
+			if said := ask(); !strings.Contains(said, says) {
+				return fmt.Errorf("%q is missing from:\n%s", says, said)
 			}
-		}
+			return nil
+		})
 	}
 	type transaction struct {
 		ID, State string

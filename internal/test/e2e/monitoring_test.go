@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
@@ -44,34 +45,36 @@ func TestMonitoringAlertFiresAndResolves(t *testing.T) {
 	deposit := func() error {
 		transfers++
 		body := fmt.Sprintf(`{"idempotency_key":"t%d","timeout":"2s","operations":[{"service":"bank","payload":{"transfer":"t%[1]d","account":1,"amount":1}}]}`, transfers)
-		if _, answer := requestBy(ctx, t, shop, http.MethodPost, c.Nodes[0].URL+"/v1/transactions", body); !strings.Contains(answer, `"state":"commit`) {
+		if _, answer := (testkit.Request{
+			Method: http.MethodPost, URL: c.Nodes[0].URL + "/v1/transactions", Body: body, Transport: shop,
+		}).Send(ctx, t); !strings.Contains(answer, `"state":"commit`) {
 			return fmt.Errorf("no commit: %s", answer)
 		}
 		return nil
 	}
-	await(ctx, t, deposit)
+	testkit.EventuallyContext(ctx, t, deposit)
 	command(ctx, t, c.binary, "", "backup", "--out", filepath.Join(c.dir, "backup"), "--url", c.Nodes[0].URL, "--ca", c.secrets.CAFile(), "--token-file", c.tokenFile("backup"))
 
-	await(ctx, t, func() error { return m.finds(ctx, "sum(up) == 3") })
+	testkit.EventuallyContext(ctx, t, func() error { return m.finds(ctx, "sum(up) == 3") })
 	for _, selector := range shippedSelectors(t) {
-		await(ctx, t, func() error { return m.finds(ctx, selector) })
+		testkit.EventuallyContext(ctx, t, func() error { return m.finds(ctx, selector) })
 	}
 	for _, expr := range dashboardExpressions(t) {
-		await(ctx, t, func() error { return errors.Join(deposit(), m.finds(ctx, expr)) }) // rates need traffic
+		testkit.EventuallyContext(ctx, t, func() error { return errors.Join(deposit(), m.finds(ctx, expr)) }) // rates need traffic
 	}
 	if m.notified("firing") == nil {
 		t.Fatal("the alert fired while the bank was responding")
 	}
 
 	bank.kill()
-	await(ctx, t, func() error {
+	testkit.EventuallyContext(ctx, t, func() error {
 		if deposit() == nil {
 			t.Fatal("a commit without the bank")
 		}
 		return m.notified("firing")
 	})
 	bank.start(t, c.binary)
-	await(ctx, t, func() error { return errors.Join(deposit(), m.notified("resolved")) }) // only a call shows that it is back
+	testkit.EventuallyContext(ctx, t, func() error { return errors.Join(deposit(), m.notified("resolved")) }) // only a call shows that it is back
 }
 
 // monitoring is Prometheus, Alertmanager and the receiver of its webhook.
@@ -161,24 +164,18 @@ func (m *monitoring) notified(status string) error {
 
 // finds fails unless an expression has a result. One that Prometheus cannot parse ends the test.
 func (m *monitoring) finds(ctx context.Context, expr string) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+m.prometheus+"/api/v1/query?query="+url.QueryEscape(expr), nil)
+	status, text, err := testkit.Request{URL: "http://" + m.prometheus + "/api/v1/query?query=" + url.QueryEscape(expr)}.Do(ctx)
 	if err != nil {
 		return err
 	}
-	req.Close = true
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
 	var answer struct {
 		Error string
 		Data  struct{ Result []any }
 	}
-	if err := json.NewDecoder(resp.Body).Decode(&answer); err != nil {
-		return fmt.Errorf("%s: %w", resp.Status, err)
+	if err := json.Unmarshal([]byte(text), &answer); err != nil {
+		return fmt.Errorf("status %d: %w", status, err)
 	}
-	if resp.StatusCode == http.StatusBadRequest {
+	if status == http.StatusBadRequest {
 		m.t.Fatalf("%s: %s", expr, answer.Error)
 	}
 	if len(answer.Data.Result) == 0 {

@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
@@ -122,22 +123,16 @@ func (b *brokerOutage) checkMemory(nodes []*serveproc.Process) {
 func TestFullDefaultOutboxSurvivesFailoverAndDrains(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute)
 	defer cancel()
-	check := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	b := &brokerOutage{t: t, client: &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 256}}}
 	defer b.client.CloseIdleConnections()
 	services := httptest.NewServer(b)
 	defer services.Close()
 	c, err := serveproc.NewCluster(must(t, released), t.TempDir(), 3, "--shards", "1")
-	check(err)
+	testkit.NoError(t, err)
 	defer c.Close()
-	check(c.Start(ctx))
+	testkit.NoError(t, c.Start(ctx))
 	b.leader, err = c.AwaitLeader(ctx, 0, nil)
-	check(err)
+	testkit.NoError(t, err)
 	for name, body := range map[string]string{
 		"events": `{"actions":{"publish":{"do":"@/publish"}}}`,
 		"db": `{"http":{"prepare":"@/prepare","commit":"@/commit","rollback":"@/rollback"},"capabilities":["one_phase","tombstone"],
@@ -157,15 +152,15 @@ func TestFullDefaultOutboxSurvivesFailoverAndDrains(t *testing.T) {
 	b.checkMemory(c.Nodes)
 
 	old, err := c.AwaitLeader(ctx, 0, nil)
-	check(err)
+	testkit.NoError(t, err)
 	old.Kill()
 	start := time.Now()
 	b.leader, err = c.AwaitLeader(ctx, 0, old)
-	check(err)
+	testkit.NoError(t, err)
 	b.submit(ctx, 0, false, `"state":"committed"`)
 	t.Logf("failover: %v", time.Since(start))
-	check(old.Start(ctx)) // from a snapshot, since the messages exceed --snapshot-bytes
-	check(c.Converged(ctx))
+	testkit.NoError(t, old.Start(ctx)) // from a snapshot, since the messages exceed --snapshot-bytes
+	testkit.NoError(t, c.Converged(ctx))
 
 	b.up.Store(true)
 	start = time.Now()
@@ -174,7 +169,7 @@ func TestFullDefaultOutboxSurvivesFailoverAndDrains(t *testing.T) {
 	for b.delivered.Load() <= defaultOutbox && ctx.Err() == nil {
 		time.Sleep(100 * time.Millisecond)
 	}
-	check(ctx.Err())
+	testkit.NoError(t, ctx.Err())
 	stored, _ := b.position.Load(defaultOutbox)
 	position, _ := stored.(int64)
 	if t.Logf("drained in %v; a new message waited for %d old ones", time.Since(start), position-before); position-before > defaultOutbox/4 {

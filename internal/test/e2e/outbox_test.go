@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -68,14 +69,14 @@ func TestOutboxFollowsLocalCommitOfACrashedClient(t *testing.T) {
 	committed, lost := dies("after"), dies("before")
 	a.audit(ctx, committed, true)
 	a.audit(ctx, lost, false)
-	a.ok(proc.Settled(ctx))
+	testkit.NoError(a.t, proc.Settled(ctx))
 
 	late, err := a.hotel.db.BeginTx(ctx, nil)
-	a.ok(err)
+	testkit.NoError(a.t, err)
 	if err := a.hotel.Mark(ctx, late, lost); !errors.Is(err, participant.ErrEnded) {
 		t.Errorf("a local transaction after the check's no: %v", err)
 	}
-	a.ok(late.Rollback())
+	testkit.NoError(a.t, late.Rollback())
 }
 
 // A restored cluster sends the mails that were pending in the backup. The provider's secret
@@ -92,14 +93,14 @@ func TestRestoredClusterSendsPendingMessages(t *testing.T) {
 		for i := range trips {
 			s := story{commits: i%3 != 1}
 			p := s.play(ctx, a)
-			a.ok(p.err)
+			testkit.NoError(a.t, p.err)
 			committed[p.id] = s.commits
 		}
 	}
 	a.mailDown.Store(true)
 	book(9)
-	a.ok(first.Settled(ctx)) // a dead mail server keeps nothing open
-	await(ctx, t, func() error {
+	testkit.NoError(a.t, first.Settled(ctx)) // a dead mail server keeps nothing open
+	testkit.EventuallyContext(ctx, t, func() error {
 		if a.bounced.Load() == 0 {
 			return errors.New("no mail was tried")
 		}

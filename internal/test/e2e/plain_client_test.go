@@ -27,6 +27,7 @@ import (
 	"github.com/assent-tx/assent"
 	assentv1 "github.com/assent-tx/assent/api/assent/v1"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // naiveBank books a transfer once for each transaction that commits it. Unlike the example ledger, it does not
@@ -93,8 +94,8 @@ func withNaiveBanks(ctx context.Context, t *testing.T) (*cluster, [2]*naiveBank)
 		server := porttest.NewServer(t, banks[i])
 		t.Cleanup(server.Close)
 		registration := fmt.Sprintf(`{"http":{"prepare":"%[1]s/prepare","commit":"%[1]s/commit","rollback":"%[1]s/rollback"}}`, server.URL)
-		waitUntil(ctx, t, "the registration of a bank", func() bool { // a stall of the machine can start an election
-			code, _ := request(ctx, t, http.MethodPut, fmt.Sprintf("%s/v1/services/bank-%d", c.Nodes[0].URL, i), registration)
+		testkit.AwaitContext(ctx, t, "the registration of a bank", func() bool { // a stall of the machine can start an election
+			code, _ := testkit.Send(ctx, t, http.MethodPut, fmt.Sprintf("%s/v1/services/bank-%d", c.Nodes[0].URL, i), registration)
 			return code == http.StatusOK
 		})
 	}
@@ -251,7 +252,7 @@ func TestClientThatObeysTheAdvicePaysOnce(t *testing.T) {
 	progress := func() {
 		t.Helper()
 		want := len(banks[1].books()) + 30
-		waitUntil(ctx, t, "further commits", func() bool { return len(banks[1].books()) >= want })
+		testkit.AwaitContext(ctx, t, "further commits", func() bool { return len(banks[1].books()) >= want })
 	}
 	l, working := c.newLoad(ctx)
 	for i := range 4 * len(submissionKinds) {
@@ -272,7 +273,7 @@ func TestClientThatObeysTheAdvicePaysOnce(t *testing.T) {
 	}
 	progress()
 	banks[1].slow.Store(true)
-	waitUntil(ctx, t, "each kind of client gets committing", func() bool { return client.eachKindSaw("200 committing") })
+	testkit.AwaitContext(ctx, t, "each kind of client gets committing", func() bool { return client.eachKindSaw("200 committing") })
 	banks[1].slow.Store(false)
 	for round := 0; round < 2 || !client.eachKindSaw("504") || !client.eachKindSaw("0"); round++ {
 		progress()
@@ -339,7 +340,7 @@ func TestUnknownOutcomeNamesItsTransactionInEveryProtocol(t *testing.T) {
 		"batch": func(url string, o order) unknown {
 			line := transferOf(o)
 			line["request_timeout"] = plainWait.String()
-			_, response := request(ctx, t, http.MethodPost, url+"/v1/transactions:batch", string(encodeSubmission(line)))
+			_, response := testkit.Send(ctx, t, http.MethodPost, url+"/v1/transactions:batch", string(encodeSubmission(line)))
 			var result struct{ Body plainResponse }
 			if err := json.Unmarshal([]byte(response), &result); err != nil {
 				t.Errorf("%v: %s", err, response)
@@ -410,7 +411,7 @@ func TestUnknownOutcomeNamesItsTransactionInEveryProtocol(t *testing.T) {
 			o := order{Transfer: name + strconv.Itoa(round)}
 			resent := transferOf(o)
 			resent["id"] = u.id
-			waitUntil(ctx, t, "the commit of the resent transfer", func() bool {
+			testkit.AwaitContext(ctx, t, "the commit of the resent transfer", func() bool {
 				return client.send(ctx, http.MethodPost, "/v1/transactions", resent).State == "committed"
 			})
 			if ran := banks[0].books()[o.Transfer]; !slices.Equal(ran, []string{u.id}) {

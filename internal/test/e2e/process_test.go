@@ -13,8 +13,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
@@ -132,16 +132,11 @@ func (c *child) signal(s os.Signal) {
 func registered(ctx context.Context, t *testing.T, proc *serveproc.Process, names []string) {
 	t.Helper()
 	for _, name := range names {
-		for {
-			_, err := proc.Get(ctx, "/v1/services/"+name)
-			if err == nil {
-				break
+		testkit.EventuallyContext(ctx, t, func() error {
+			if _, err := proc.Get(ctx, "/v1/services/"+name); err != nil {
+				return fmt.Errorf("%s does not register: %w", name, err)
 			}
-			select {
-			case <-ctx.Done():
-				t.Fatalf("%s does not register: %v", name, err)
-			case <-time.After(20 * time.Millisecond):
-			}
-		}
+			return nil
+		})
 	}
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
@@ -52,7 +53,7 @@ func registerWhileMixed(t *testing.T, r *release) {
 		for name, service := range map[string]*child{"book": book, "pg": pgAgent(t, "pg", filepath.Join(dir, "pg.log"), database, n.URL)} {
 			service.start(t, versions[1])
 			t.Cleanup(service.kill)
-			await(ctx, t, func() error {
+			testkit.EventuallyContext(ctx, t, func() error {
 				stored, err := n.Get(ctx, "/v1/services/"+name)
 				if err != nil || !strings.Contains(string(stored), service.listens()) {
 					log, _ := os.ReadFile(service.log) // only for the report
@@ -109,8 +110,8 @@ func registerWhileMixed(t *testing.T, r *release) {
 	for field, registration := range newFields {
 		services++
 		url := fmt.Sprint(c.Nodes[0].URL, "/v1/services/new-", services)
-		await(ctx, t, func() error {
-			if status, response := request(ctx, t, http.MethodPut, url, fmt.Sprintf(registration, field)); status != http.StatusOK {
+		testkit.EventuallyContext(ctx, t, func() error {
+			if status, response := testkit.Send(ctx, t, http.MethodPut, url, fmt.Sprintf(registration, field)); status != http.StatusOK {
 				return fmt.Errorf("%s after the upgrade: status %d, %s", field, status, response)
 			}
 			return nil

@@ -18,6 +18,7 @@ import (
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 const reservationsGuide = "docs/guides/reservations.md"
@@ -189,7 +190,7 @@ func TestReservationsGuide(t *testing.T) {
 		if _, err := client.Submit(ctx, assent.Submission{Operations: []assent.Operation{book("12B", "fourth"), debit(4)}}); err != nil {
 			t.Fatal(err)
 		}
-		await(ctx, t, func() error {
+		testkit.EventuallyContext(ctx, t, func() error {
 			if found, err := proc.Get(ctx, "/v1/findings"); err != nil || !strings.Contains(string(found), "expected 1 rows") {
 				return errors.Join(fmt.Errorf("no finding names the cause: %s", found), err)
 			}

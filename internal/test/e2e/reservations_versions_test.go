@@ -15,6 +15,7 @@ import (
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // TestOperationsCommuteOnlyAfterUpgrade checks that an agent with commute and an optional parameter warns and locks exclusively
@@ -50,7 +51,7 @@ operations:
 	agent := startDeclaredAgent(t, t.TempDir(), "postgres", "bank", server.DSN("postgres"), operations, node.URL)
 	awaitWarnings := func() {
 		t.Helper()
-		await(ctx, t, func() error {
+		testkit.EventuallyContext(ctx, t, func() error {
 			if agent.died() {
 				t.Fatalf("with versions %v, the agent exited", c.runs)
 			}
@@ -95,7 +96,7 @@ operations:
 	}
 
 	c.restart(ctx, 2, 1)
-	await(ctx, t, func() error {
+	testkit.EventuallyContext(ctx, t, func() error {
 		_, stored := definiteResponse(ctx, t, http.MethodGet, node.URL+"/v1/services/bank", "")
 		if !strings.Contains(stored, `"commute"`) || !strings.Contains(stored, `"integer?"`) || strings.Contains(stored, `"operations_pending":true`) {
 			return fmt.Errorf("the full declarations do not apply after the upgrade: %s", stored)
@@ -229,7 +230,7 @@ operations:
 		for _, transaction := range open {
 			definiteResponse(ctx, t, http.MethodPost, s.node.URL+"/v1/transactions/"+transaction[0]+"/commit", `{"wait":"decided"}`)
 		}
-		failOn(t, s.node.Settled(ctx))
+		testkit.NoError(t, s.node.Settled(ctx))
 		// The new agent also returns the holds of the old one.
 		s.query("UPDATE " + s.holds + " SET due_at = " + s.now)
 		s.awaitNoHolds(ctx)

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // TestRestoreChangesTheShardCount runs the commands of "Change the number of shards" in docs/guides/backup.md. Two
@@ -61,7 +62,7 @@ func TestRestoreChangesTheShardCount(t *testing.T) {
 	}
 	transfer := func(id string) (int, string) {
 		t.Helper()
-		return submitTo(ctx, t, proc.URL, fmt.Sprintf(`{"id":%q,"timeout":"60s","operations":[`+
+		return testkit.Send(ctx, t, http.MethodPost, proc.URL+"/v1/transactions", fmt.Sprintf(`{"id":%q,"timeout":"60s","operations":[`+
 			`{"service":"bank-a","payload":{"transfer":%[1]q,"account":20,"amount":-1},"locks":[{"key":"accounts/20"}]},`+
 			`{"service":"bank-b","payload":{"transfer":%[1]q,"account":20,"amount":1},"locks":[{"key":"accounts/20"}]}]}`, id))
 	}
@@ -100,7 +101,7 @@ func TestRestoreChangesTheShardCount(t *testing.T) {
 			told[id], retried = "committed", append(retried, id)
 		}
 		args := strings.NewReplacer("--shards 6", "--shards "+shards, "new-data", "data-"+shards)
-		await(ctx, t, func() error { return errors.Join(newBackup(), try(args.Replace(check), 0)) })
+		testkit.EventuallyContext(ctx, t, func() error { return errors.Join(newBackup(), try(args.Replace(check), 0)) })
 		unknown := driver.NewID().String()
 		proc.Kill()
 		run(args.Replace(restore), 0, "to "+shards+". Update")

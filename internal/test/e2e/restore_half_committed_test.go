@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // TestRestoreKeepsPreparedBranchMissingFromBackup follows the example in "Undecided transactions" in docs/guides/backup.md. The backup
@@ -46,7 +47,7 @@ func TestRestoreKeepsPreparedBranchMissingFromBackup(t *testing.T) {
 	t.Cleanup(banks.Close)
 	for _, name := range []string{"debit", "credit"} {
 		urls := strings.ReplaceAll(`{"http":{"prepare":"@/prepare","commit":"@/commit","rollback":"@/rollback","in_doubt":"@/in-doubt"}}`, "@", banks.URL+"/"+name)
-		if status, response := request(ctx, t, http.MethodPut, first.URL+"/v1/services/"+name, urls); status >= http.StatusMultipleChoices {
+		if status, response := testkit.Send(ctx, t, http.MethodPut, first.URL+"/v1/services/"+name, urls); status >= http.StatusMultipleChoices {
 			t.Fatalf("register %s: status %d, %s", name, status, response)
 		}
 	}
@@ -61,7 +62,7 @@ func TestRestoreKeepsPreparedBranchMissingFromBackup(t *testing.T) {
 	second := serve(ctx, t, binary, data)
 	shows := func(args string, want ...string) {
 		t.Helper()
-		await(ctx, t, func() error {
+		testkit.EventuallyContext(ctx, t, func() error {
 			out, _ := exec.CommandContext(ctx, binary, append(strings.Fields(args), "--url", second.URL)...).CombinedOutput() // findings change the exit code
 			for _, text := range want {
 				if !strings.Contains(strings.Join(strings.Fields(string(out)), " "), text) {

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // TestRestoreWithHoldDefersSagasAndMessages follows "Backup and restore" in docs/guides/backup.md, for a backup with open
@@ -74,7 +75,7 @@ func TestRestoreWithHoldDefersSagasAndMessages(t *testing.T) {
 	}
 	shows := func(id, want string) {
 		t.Helper()
-		await(ctx, t, func() error { return try("txn get "+id, 0, want) })
+		testkit.EventuallyContext(ctx, t, func() error { return try("txn get "+id, 0, want) })
 	}
 	submit := func(flags string) string {
 		t.Helper()
@@ -101,8 +102,8 @@ func TestRestoreWithHoldDefersSagasAndMessages(t *testing.T) {
 	mu.Unlock()
 	url = serve(ctx, t, binary, data).URL
 
-	await(ctx, t, func() error { return try("cluster status", 0, "PAUSED after a restore") })
-	await(ctx, t, func() error { return try("status", 2, "paused after a restore", "assent cluster release") })
+	testkit.EventuallyContext(ctx, t, func() error { return try("cluster status", 0, "PAUSED after a restore") })
+	testkit.EventuallyContext(ctx, t, func() error { return try("status", 2, "paused after a restore", "assent cluster release") })
 	run(`txn submit --op shop/mail="new" --retry-for 0s`, 3, "CLUSTER_HELD", "assent cluster release")
 	run("txn list --state restored", 0, sagas...)
 	run("txn get "+sagas[0], 0, "RESTORED", `operation of shop/charge: "charge-0"`)

@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"os"
@@ -18,6 +19,7 @@ import (
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/demo/ledger"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
@@ -56,7 +58,7 @@ func TestSecretRotationUnderLoadFailsNoRequest(t *testing.T) {
 
 	for _, n := range r.Nodes {
 		for _, token := range oldTokens {
-			if status, answer := requestBy(ctx, t, r.transport(token), "GET", n.URL+"/v1/services", ""); status != http.StatusUnauthorized {
+			if status, answer := (testkit.Request{Method: "GET", URL: n.URL + "/v1/services", Transport: r.transport(token)}).Send(ctx, t); status != http.StatusUnauthorized {
 				t.Errorf("%s: status %d for an old token, want 401: %s", n.Name, status, answer)
 			}
 		}
@@ -248,20 +250,11 @@ func (r *rotation) showing(config *tls.Config, pair string) {
 func (r *rotation) getAs(ctx context.Context, pair, url string, header http.Header) error {
 	transport := r.transport("")
 	r.showing(transport.TLSClientConfig, pair)
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
-	if err != nil {
-		return err
+	status, _, err := testkit.Request{URL: url, Header: header, Transport: transport, NoRedirect: true}.Do(ctx)
+	if err == nil && status != http.StatusOK {
+		return fmt.Errorf("%d %s", status, http.StatusText(status))
 	}
-	req.Header = header
-	resp, err := transport.RoundTrip(req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return errors.New(resp.Status)
-	}
-	return nil
+	return err
 }
 
 // dialAs connects to the peer port and disconnects. A rejection arrives only after the

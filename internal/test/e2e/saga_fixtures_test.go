@@ -22,6 +22,7 @@ import (
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -134,21 +135,14 @@ func newSagaBed(t *testing.T) *sagaBed {
 	return b
 }
 
-func (b *sagaBed) ok(err error) {
-	b.t.Helper()
-	if err != nil {
-		b.t.Fatal(err)
-	}
-}
-
 // runHotel replaces the hotel's process; rooms is "full" or "vacant".
 func (b *sagaBed) runHotel(ctx context.Context, binary, rooms string) {
 	b.t.Helper()
 	b.hotel.kill()
 	b.hotel.args[2] = rooms
 	b.hotel.start(b.t, binary)
-	await(ctx, b.t, func() error {
-		_, _, err := send(ctx, http.MethodGet, b.hotelURL+"/registration", nil, "")
+	testkit.EventuallyContext(ctx, b.t, func() error {
+		_, _, err := testkit.Request{URL: b.hotelURL + "/registration"}.Do(ctx)
 		return err
 	})
 }
@@ -156,7 +150,7 @@ func (b *sagaBed) runHotel(ctx context.Context, binary, rooms string) {
 func (b *sagaBed) register(ctx context.Context, coordinator string) {
 	b.t.Helper()
 	var hotel participant.Registration
-	b.ok(json.Unmarshal([]byte(must200(ctx, b.t, http.MethodGet, b.hotelURL+"/registration?base="+b.front.URL, "")), &hotel))
+	testkit.NoError(b.t, json.Unmarshal([]byte(must200(ctx, b.t, http.MethodGet, b.hotelURL+"/registration?base="+b.front.URL, "")), &hotel))
 	at := func(call string) string { return b.front.URL + "/provider/" + call }
 	for name, r := range map[string]participant.Registration{
 		"hotel": hotel,
@@ -173,7 +167,7 @@ func (b *sagaBed) register(ctx context.Context, coordinator string) {
 			endpoints.Timeout = "10m" // a hanging call must not start the service's backoff
 			r.Actions[action] = endpoints
 		}
-		b.ok(participant.Register(ctx, nil, coordinator, name, r))
+		testkit.NoError(b.t, participant.Register(ctx, nil, coordinator, name, r))
 	}
 }
 
@@ -202,7 +196,9 @@ func (b *sagaBed) serve(w http.ResponseWriter, r *http.Request) {
 	if injected == 0 || injected == responseLost {
 		if service == "provider" {
 			status, response = b.provide(s, call, r.Header.Get("Idempotency-Key"), request)
-		} else if status, response, err = send(r.Context(), http.MethodPost, b.hotelURL+r.URL.Path, r.Header, string(request)); err != nil {
+		} else if status, response, err = (testkit.Request{
+			Method: http.MethodPost, URL: b.hotelURL + r.URL.Path, Header: r.Header, Body: string(request),
+		}).Do(r.Context()); err != nil {
 			status = http.StatusBadGateway // the hotel is being replaced
 		}
 	}
@@ -249,26 +245,6 @@ func (b *sagaBed) provide(s *openSaga, call, key string, request []byte) (status
 	return http.StatusOK, fmt.Sprintf("%q", key)
 }
 
-// send is request for callers that expect failures.
-func send(ctx context.Context, method, url string, header http.Header, content string) (status int, response string, err error) {
-	req, err := http.NewRequestWithContext(ctx, method, url, strings.NewReader(content))
-	if err != nil {
-		return 0, "", err
-	}
-	req.Header.Set("Content-Type", "application/json")
-	if header != nil {
-		req.Header = header.Clone()
-	}
-	req.Close = true
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return 0, "", err
-	}
-	defer resp.Body.Close()
-	raw, err := io.ReadAll(resp.Body)
-	return resp.StatusCode, string(raw), err
-}
-
 // post retries an idempotent request through elections until it succeeds.
 func (b *sagaBed) post(ctx context.Context, url, content string) {
 	b.t.Helper()
@@ -280,8 +256,8 @@ func (b *sagaBed) post(ctx context.Context, url, content string) {
 // definiteResponse retries a request while it fails because of an election.
 func definiteResponse(ctx context.Context, t *testing.T, method, url, content string) (status int, response string) {
 	t.Helper()
-	await(ctx, t, func() error {
-		status, response = request(ctx, t, method, url, content)
+	testkit.EventuallyContext(ctx, t, func() error {
+		status, response = testkit.Send(ctx, t, method, url, content)
 		if status >= http.StatusInternalServerError && !strings.Contains(response, "UPGRADE_PENDING") {
 			return fmt.Errorf("%s %s %s: status %d, %s", method, url, content, status, response)
 		}
@@ -308,7 +284,7 @@ func (b *sagaBed) stage(ctx context.Context, coordinator string, shards int) (li
 		}
 	}
 	for _, s := range list {
-		await(ctx, b.t, func() error {
+		testkit.EventuallyContext(ctx, b.t, func() error {
 			b.mu.Lock()
 			defer b.mu.Unlock()
 			if s.stopAt != "" && !s.reached {
@@ -368,8 +344,8 @@ func (v *sagaView) messages() (actions []string) {
 
 func (b *sagaBed) awaitSaga(ctx context.Context, coordinator string, s *openSaga, goal string, reached func(*sagaView) bool) (v *sagaView) {
 	b.t.Helper()
-	await(ctx, b.t, func() error {
-		status, response := request(ctx, b.t, http.MethodGet, coordinator+"/v1/transactions/"+s.id, "")
+	testkit.EventuallyContext(ctx, b.t, func() error {
+		status, response := testkit.Send(ctx, b.t, http.MethodGet, coordinator+"/v1/transactions/"+s.id, "")
 		v = &sagaView{}
 		if status != http.StatusOK || json.Unmarshal([]byte(response), v) != nil || !reached(v) {
 			return fmt.Errorf("%s: the transaction should %s: status %d, %s", s.name, goal, status, response)

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
@@ -54,7 +55,7 @@ func storedSagas(t *testing.T, r *release, restore bool) {
 	b.runHotel(ctx, newHotel, "vacant")
 	proc = serve(ctx, t, current, data)
 	b.finish(ctx, proc.URL, sagas, restore)
-	b.ok(proc.Settled(ctx))
+	testkit.NoError(b.t, proc.Settled(ctx))
 }
 
 // TestVersionsWithSagas: nodes and the SDK change to this version and back, each time with sagas
@@ -87,8 +88,8 @@ func mixVersionsWithSagas(t *testing.T, r *release) {
 		b.finish(ctx, c.Nodes[n].URL, sagas, false)
 		all = append(all, sagas...)
 	}
-	b.ok(c.Settled(ctx))
-	b.ok(c.Converged(ctx))
+	testkit.NoError(b.t, c.Settled(ctx))
+	testkit.NoError(b.t, c.Converged(ctx))
 	b.audit(ctx, all) // no later leader has repeated anything
 }
 
@@ -141,7 +142,7 @@ func (c *mixedCluster) leader(ctx context.Context) int {
 // awaitLeading waits until leaders are rebalanced so that a node leads one of the shards.
 func (c *mixedCluster) awaitLeading(ctx context.Context, n int, shards uint32) {
 	c.t.Helper()
-	await(ctx, c.t, func() error {
+	testkit.EventuallyContext(ctx, c.t, func() error {
 		for shard := range shards {
 			if c.Leader(ctx, shard) == c.Nodes[n] {
 				return nil

@@ -3,18 +3,16 @@
 package e2e
 
 import (
-	"io"
 	"maps"
-	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/assent-tx/assent/internal/demo/shop"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/localserver"
 )
 
@@ -105,17 +103,8 @@ func (s *testShop) restoreWithBacklog(p *proxiedPart) {
 }
 
 func (s *testShop) kafkaMarkers(p *proxiedPart) int {
-	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: stepTimeout}
-	response, err := client.Get("http://" + p.Agents[0].Address + "/metrics")
-	s.ok(err)
-	defer response.Body.Close()
-	text, err := io.ReadAll(response.Body)
-	s.ok(err)
-	_, value, _ := strings.Cut(string(text), `assent_agent_kafka_markers{service="events"} `)
-	value, _, _ = strings.Cut(value, "\n")
-	n, err := strconv.Atoi(value)
-	s.ok(err)
-	return n
+	metrics := testkit.Get(s.t, "http://"+p.Agents[0].Address+"/metrics")
+	return int(testkit.Metric(s.t, metrics, "assent_agent_kafka_markers", `service="events"`))
 }
 
 var acceptBroker = regexp.MustCompile(`assent (service accept-broker \S+ \S+) --reason`)

@@ -25,6 +25,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/backup"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
@@ -220,7 +221,7 @@ func openStore(ctx context.Context, t *testing.T, dir, data string, pg storedPG,
 			continue
 		}
 		// Its outcome may have expired by now, but it must not run again.
-		status, again := request(ctx, t, http.MethodPost, proc.URL+"/v1/transactions", s.body)
+		status, again := testkit.Send(ctx, t, http.MethodPost, proc.URL+"/v1/transactions", s.body)
 		if (status != http.StatusOK || !strings.Contains(again, `"state":"`+s.state+`"`)) && (status != http.StatusGone || !strings.Contains(again, "ID_EXPIRED")) {
 			t.Errorf("the request that had %s, sent again: status %d, %s", s.state, status, again)
 		}
@@ -244,8 +245,8 @@ func openStore(ctx context.Context, t *testing.T, dir, data string, pg storedPG,
 		s := &storedTxns[i]
 		if restored && i == interactive { // the backup may lack some of its steps
 			awaitState(ctx, t, proc, s, "aborting")
-			await(ctx, t, func() error { // it can be resolved once both services have rolled back
-				if status, response := request(ctx, t, http.MethodPost, proc.URL+"/v1/transactions/"+s.id+"/resolve", `{"note":"checked"}`); status != http.StatusOK {
+			testkit.EventuallyContext(ctx, t, func() error { // it can be resolved once both services have rolled back
+				if status, response := testkit.Send(ctx, t, http.MethodPost, proc.URL+"/v1/transactions/"+s.id+"/resolve", `{"note":"checked"}`); status != http.StatusOK {
 					return fmt.Errorf("resolve %s: status %d, %s", s.id, status, response)
 				}
 				return nil

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // unreachableMail registers a service whose messages stay in the outbox.
@@ -46,7 +47,7 @@ func TestSalvageReadsEntriesAfterASnapshot(t *testing.T) {
 		send(60_000)
 	}
 	var snapshots []string
-	await(o.ctx, t, func() error {
+	testkit.EventuallyContext(o.ctx, t, func() error {
 		if snapshots, _ = filepath.Glob(filepath.Join(node.Data, "snapshots", "0", "*.snap")); len(snapshots) == 0 {
 			return os.ErrNotExist
 		}
@@ -114,7 +115,7 @@ func TestSalvageRejectsContradictingLogs(t *testing.T) {
 	}
 	run("common")
 	// Only entries of one term can contradict each other. With one voter, both runs nearly always have the same.
-	await(o.ctx, t, func() error {
+	testkit.EventuallyContext(o.ctx, t, func() error {
 		var earlier []string
 		for _, p := range c.Nodes {
 			earlier = append(earlier, copyOf(t, p.Data))
@@ -148,7 +149,7 @@ func TestSalvageRejectsShardsThatWereMovedAway(t *testing.T) {
 	if err := former.Start(o.ctx); err != nil {
 		t.Fatal(err)
 	}
-	await(o.ctx, t, func() error {
+	testkit.EventuallyContext(o.ctx, t, func() error {
 		ahead, err := n1.Health(o.ctx)
 		if err != nil {
 			return err

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
@@ -61,7 +62,7 @@ func (o operator) run(args string, code int, want ...string) {
 
 func (o operator) await(args string, code int, want ...string) {
 	o.t.Helper()
-	await(o.ctx, o.t, func() error { return o.try(args, code, want...) })
+	testkit.EventuallyContext(o.ctx, o.t, func() error { return o.try(args, code, want...) })
 }
 
 // fingerprint returns the modification time of everything in a directory, and the hash of each file.
@@ -180,7 +181,7 @@ func TestSurvivorWithAnUncommittedTailIsRestored(t *testing.T) {
 	}
 	close(services.vote)
 	o.await("txn rollback "+transfer+at(lost[0]), 0)
-	await(o.ctx, t, func() error { return services.shows("map[debit:rolled_back] []") })
+	testkit.EventuallyContext(o.ctx, t, func() error { return services.shows("map[debit:rolled_back] []") })
 	for _, p := range lost {
 		p.Kill()
 	}
@@ -207,7 +208,7 @@ func TestSurvivorWithAnUncommittedTailIsRestored(t *testing.T) {
 	o.await("txn get "+transfer+restored, 0, "STATE aborting", "assent txn resolve "+transfer)
 	o.await("txn get "+mail+restored, 0, "STATE committed")
 	o.await("txn resolve --restored --note checked --after-commit run"+restored, 0)
-	await(o.ctx, t, func() error { return services.shows(`map[credit:rolled_back debit:rolled_back] ["receipt"]`) })
+	testkit.EventuallyContext(o.ctx, t, func() error { return services.shows(`map[credit:rolled_back debit:rolled_back] ["receipt"]`) })
 }
 
 func TestSalvageRejectsDirectoriesThatDoNotMakeOneCluster(t *testing.T) {

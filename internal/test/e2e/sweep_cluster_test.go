@@ -16,6 +16,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // The agent's coordinator advertises an address that belongs to another cluster. That cluster
@@ -59,17 +60,8 @@ func TestSweepQueriesOnlyItsOwnCluster(t *testing.T) {
 	vote := sync.OnceFunc(func() { close(voted) })
 	t.Cleanup(vote) // or the shop would not close
 	send := func(method, path, body string) (string, error) {
-		req, err := http.NewRequestWithContext(ctx, method, far.URL+path, strings.NewReader(body))
-		if err != nil {
-			return "", err
-		}
-		resp, err := http.DefaultClient.Do(req)
-		if err != nil {
-			return "", err
-		}
-		defer resp.Body.Close()
-		text, err := io.ReadAll(resp.Body)
-		return string(text), err
+		_, text, err := testkit.Request{Method: method, URL: far.URL + path, Body: body}.Do(ctx)
+		return text, err
 	}
 	put := fmt.Sprintf(`{"limits":{"prepare_timeout":"1m"},"http":{"prepare":"%[1]s/prepare","commit":"%[1]s/commit","rollback":"%[1]s/rollback"}}`, shop.URL)
 	if text, err := send(http.MethodPut, "/v1/services/shop", put); err != nil || !strings.Contains(text, `"active"`) {
@@ -86,16 +78,6 @@ func TestSweepQueriesOnlyItsOwnCluster(t *testing.T) {
 		ended <- outcome{text, err}
 	}()
 
-	await := func(what string, ok func() bool) {
-		t.Helper()
-		for !ok() {
-			select {
-			case <-ctx.Done():
-				t.Fatal("timed out waiting until ", what)
-			case <-time.After(20 * time.Millisecond):
-			}
-		}
-	}
 	prepared := func() string {
 		n, err := server.Query(ctx, "postgres", "SELECT count(*) FROM pg_prepared_xacts")
 		if err != nil {
@@ -103,25 +85,12 @@ func TestSweepQueriesOnlyItsOwnCluster(t *testing.T) {
 		}
 		return strings.TrimSpace(n)
 	}
-	sweeps := func() (n int) {
-		resp, err := http.Get("http://" + address + "/metrics")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer resp.Body.Close()
-		text, err := io.ReadAll(resp.Body)
-		if err != nil {
-			t.Fatal(err)
-		}
-		_, after, _ := strings.Cut(string(text), "\nassent_agent_sweeps_total{service=\"bank\"} ")
-		if _, err := fmt.Sscan(after, &n); err != nil {
-			t.Fatalf("no sweeps in the metrics: %v", err)
-		}
-		return n
+	sweeps := func() int {
+		return int(testkit.Metric(t, testkit.Get(t, "http://"+address+"/metrics"), "assent_agent_sweeps_total", `service="bank"`))
 	}
-	await("the branch is prepared", func() bool { return prepared() == "1" })
+	testkit.AwaitContext(ctx, t, "the branch is prepared", func() bool { return prepared() == "1" })
 	first := sweeps()
-	await("several sweeps have seen it", func() bool { return sweeps() >= first+5 })
+	testkit.AwaitContext(ctx, t, "several sweeps have seen it", func() bool { return sweeps() >= first+5 })
 	if n := prepared(); n != "1" {
 		t.Errorf("%s branches are prepared", n)
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/demo/ledger"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 	"github.com/assent-tx/assent/participant"
 )
@@ -140,7 +141,7 @@ func newAgency(ctx context.Context, t *testing.T) *agency {
 	a := &agency{t: t, dir: t.TempDir(), secret: "key-" + assent.NewID(), keys: map[string][]string{}}
 	var err error
 	a.hotel, err = openHotel(ctx, a.dir)
-	a.ok(err)
+	testkit.NoError(a.t, err)
 	a.tables = []table{{"the hotel", a.hotel.db, "SELECT COALESCE(SUM(rooms), 0) FROM booking WHERE trip = ?"}}
 	desk := httptest.NewServer(a.hotel.Handler())
 	a.hotelURL, a.provider = desk.URL, httptest.NewServer(http.HandlerFunc(a.provide))
@@ -155,17 +156,10 @@ func newAgency(ctx context.Context, t *testing.T) *agency {
 	return a
 }
 
-func (a *agency) ok(err error) {
-	a.t.Helper()
-	if err != nil {
-		a.t.Fatal(err)
-	}
-}
-
 // credential is the value of --credential for the provider.
 func (a *agency) credential() string {
 	file := filepath.Join(a.dir, "provider.headers")
-	a.ok(os.WriteFile(file, []byte("Authorization: Bearer "+a.secret+"\n"), 0o600))
+	testkit.NoError(a.t, os.WriteFile(file, []byte("Authorization: Bearer "+a.secret+"\n"), 0o600))
 	return "provider@" + a.provider.URL + "=" + file
 }
 
@@ -181,14 +175,14 @@ func (a *agency) connect(url string) {
 	a.t.Helper()
 	var err error
 	a.client, err = assent.New(assent.Config{Endpoints: []string{url}})
-	a.ok(err)
+	testkit.NoError(a.t, err)
 	a.t.Cleanup(a.client.Close)
 }
 
 func (a *agency) register(ctx context.Context, coordinator string) {
 	a.t.Helper()
-	a.ok(a.hotel.Register(ctx, coordinator, a.hotelURL))
-	a.ok(participant.Register(ctx, nil, coordinator, "provider", participant.Registration{Actions: map[string]participant.ActionEndpoints{
+	testkit.NoError(a.t, a.hotel.Register(ctx, coordinator, a.hotelURL))
+	testkit.NoError(a.t, participant.Register(ctx, nil, coordinator, "provider", participant.Registration{Actions: map[string]participant.ActionEndpoints{
 		"pay":  {Do: a.provider.URL + "/pay", Undo: a.provider.URL + "/refund", Credential: "provider"},
 		"mail": {Do: a.provider.URL + "/mail", Credential: "provider"},
 	}}))
@@ -263,24 +257,13 @@ func (a *agency) submit(ctx context.Context, full bool) (*assent.Transaction, er
 	return a.client.Submit(ctx, assent.Submission{ID: id, Operations: ops, Timeout: time.Minute})
 }
 
-// await polls until missing returns nil.
-func await(ctx context.Context, t *testing.T, missing func() error) {
-	t.Helper()
-	for err := missing(); err != nil; err = missing() {
-		if deadline, _ := ctx.Deadline(); time.Until(deadline) < time.Second || ctx.Err() != nil {
-			t.Fatal(err) // more informative than a timeout error
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
-}
-
 // audit waits until the coordinator has finished a trip. A committed trip must be in every
 // table, and paid and mailed once. An aborted one must be in none, with any payment refunded
 // and no mail.
 func (a *agency) audit(ctx context.Context, id string, committed bool) {
 	a.t.Helper()
 	var ended *assent.Transaction
-	await(ctx, a.t, func() (err error) {
+	testkit.EventuallyContext(ctx, a.t, func() (err error) {
 		if ended, err = a.client.Get(ctx, id); err != nil {
 			return err
 		}

@@ -5,9 +5,11 @@ package e2e
 import (
 	"context"
 	"flag"
+	"fmt"
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
@@ -61,13 +63,10 @@ func TestEachZoneIsCutOffInTurn(t *testing.T) {
 		progress("with all zones")
 		connect(lost)
 		for shard := range uint32(shards) {
-			for leader := c.Leader(ctx, shard); leader == nil || zoneOf[leader] == lost; leader = c.Leader(ctx, shard) {
-				select {
-				case <-ctx.Done():
-					t.Fatalf("shard %d has no leader without zone %s", shard, lost)
-				case <-time.After(100 * time.Millisecond):
-				}
-			}
+			testkit.AwaitContext(ctx, t, fmt.Sprintf("a leader of shard %d outside zone %s", shard, lost), func() bool {
+				leader := c.Leader(ctx, shard)
+				return leader != nil && zoneOf[leader] != lost
+			})
 		}
 		progress("without zone " + lost)
 		connect("")

@@ -11,6 +11,7 @@ import (
 
 	"github.com/jackc/pgx/v5/stdlib"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -43,11 +44,11 @@ func (s *shortcuts) Finish(ctx context.Context, c *participant.Call) (participan
 // transact runs the statements between begin and end. It rolls back unless each affects one row.
 func (s *shortcuts) transact(t *testing.T, begin, end string, statements ...participant.Statement) bool {
 	conn, err := s.db.Conn(t.Context())
-	must(t, err)
+	testkit.NoError(t, err)
 	defer conn.Close()
 	_, err = conn.ExecContext(t.Context(), begin)
-	must(t, err)
-	must(t, conn.Raw(func(raw any) error {
+	testkit.NoError(t, err)
+	testkit.NoError(t, conn.Raw(func(raw any) error {
 		for _, st := range statements {
 			tag, err := raw.(*stdlib.Conn).Conn().PgConn().ExecParams(t.Context(), st.SQL, st.Params, nil, nil, nil).Close()
 			if err != nil || tag.RowsAffected() != 1 {
@@ -57,7 +58,7 @@ func (s *shortcuts) transact(t *testing.T, begin, end string, statements ...part
 		return nil
 	}))
 	_, err = conn.ExecContext(t.Context(), end)
-	must(t, err)
+	testkit.NoError(t, err)
 	return end != "ROLLBACK"
 }
 
@@ -80,7 +81,7 @@ func runScripts(t *testing.T, db *sql.DB) {
 			statement, ok := s.CommitScript(c)
 			if ok {
 				_, err := db.ExecContext(ctx, statement)
-				must(t, err)
+				testkit.NoError(t, err)
 			}
 			return ok
 		}

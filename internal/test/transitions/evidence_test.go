@@ -12,6 +12,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/protocol/evidence"
 	"github.com/assent-tx/assent/internal/protocol/outcome"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // runWithEvidence runs all cases, and then checks what the target reports for the search for lost commits.
@@ -53,9 +54,9 @@ func runWithEvidence(t *testing.T, target Target) {
 
 func (r *runner) evidence(branches []evidence.Branch) evidence.Report {
 	request, err := json.Marshal(evidence.Request{Branches: branches})
-	must(r.t, err)
+	testkit.NoError(r.t, err)
 	var response struct{ Verify evidence.Report }
-	must(r.t, json.Unmarshal(r.post("status", watermark, `"verify":`+string(request)), &response))
+	testkit.NoError(r.t, json.Unmarshal(r.post("status", watermark, `"verify":`+string(request)), &response))
 	return response.Verify
 }
 

@@ -5,9 +5,9 @@ import (
 	"database/sql"
 	"encoding/json"
 	"testing"
-	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/outcome"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -52,7 +52,7 @@ func runSDKCalls(t *testing.T, p *participant.Participant, cfg participant.Confi
 				}
 				got := succeeds(t, p, cfg.DB, id, kind)
 				var state string
-				must(t, cfg.DB.QueryRow(`SELECT coalesce(max(state), '') FROM `+table+` WHERE txn = '`+id+`'`).Scan(&state))
+				testkit.NoError(t, cfg.DB.QueryRow(`SELECT coalesce(max(state), '') FROM `+table+` WHERE txn = '`+id+`'`).Scan(&state))
 				if got != want || state != row.State {
 					t.Errorf("%v, forgotten %t: success = %t in state %q, want %t in %q", kinds[:i+1], forgotten, got, state, want, row.State)
 				}
@@ -74,7 +74,7 @@ func succeeds(t *testing.T, p *participant.Participant, db *sql.DB, id string, k
 	switch kind {
 	case outcome.Mark:
 		tx, err := db.Begin()
-		must(t, err)
+		testkit.NoError(t, err)
 		defer func() { _ = tx.Rollback() }()
 		return p.Mark(ctx, tx, id) == nil && tx.Commit() == nil
 	case outcome.Check:
@@ -83,11 +83,11 @@ func succeeds(t *testing.T, p *participant.Participant, db *sql.DB, id string, k
 		return err == nil
 	case outcome.Execute:
 		x, err := p.Execute(ctx, c)
-		must(t, err)
+		testkit.NoError(t, err)
 		return x.Executed
 	case outcome.Commit, outcome.Rollback:
 		result, err := p.Finish(ctx, c)
-		must(t, err)
+		testkit.NoError(t, err)
 		return result == participant.OutcomeCommitted
 	}
 	prepare := p.Prepare
@@ -96,7 +96,7 @@ func succeeds(t *testing.T, p *participant.Participant, db *sql.DB, id string, k
 	}
 	c.Phase = participant.PhasePrepare
 	v, err := prepare(ctx, c)
-	must(t, err)
+	testkit.NoError(t, err)
 	return v.Vote == outcome.Yes
 }
 
@@ -106,11 +106,9 @@ func runSDK(t *testing.T, cfg participant.Config) {
 	t.Run("other calls", func(t *testing.T) {
 		// A mark knows only the stored watermark, which a check raises in the background.
 		succeeds(t, p, cfg.DB, transactionID(0, false), outcome.Check)
-		for end := time.Now().Add(time.Minute); succeeds(t, p, cfg.DB, transactionID(0, true), outcome.Mark); time.Sleep(10 * time.Millisecond) {
-			if time.Now().After(end) {
-				t.Fatal("the watermark of actions was not stored")
-			}
-		}
+		testkit.Await(t, "the watermark of actions is stored", func() bool {
+			return !succeeds(t, p, cfg.DB, transactionID(0, true), outcome.Mark)
+		})
 		runSDKCalls(t, p, cfg)
 	})
 	t.Run("contract", func(t *testing.T) { runWithEvidence(t, target) }) // last, because it raises the watermark

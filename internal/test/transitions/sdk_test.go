@@ -12,6 +12,7 @@ import (
 	"go.uber.org/goleak"
 	_ "modernc.org/sqlite"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -26,16 +27,9 @@ const (
 	cancel  = `UPDATE counter SET held = held - 1`
 )
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func open(t *testing.T, driver, dsn string) *sql.DB {
 	db, err := sql.Open(driver, dsn)
-	must(t, err)
+	testkit.NoError(t, err)
 	t.Cleanup(func() { _ = db.Close() })
 	return db
 }
@@ -44,10 +38,10 @@ func open(t *testing.T, driver, dsn string) *sql.DB {
 func newCounter(t *testing.T, db *sql.DB) func() int {
 	for _, statement := range []string{`CREATE TABLE counter (id int PRIMARY KEY, n int, held int)`, `INSERT INTO counter VALUES (1, 0, 0)`} {
 		_, err := db.Exec(statement)
-		must(t, err)
+		testkit.NoError(t, err)
 	}
 	return func() (n int) {
-		must(t, db.QueryRow(`SELECT CASE held WHEN 0 THEN n ELSE -1 END FROM counter`).Scan(&n))
+		testkit.NoError(t, db.QueryRow(`SELECT CASE held WHEN 0 THEN n ELSE -1 END FROM counter`).Scan(&n))
 		return n
 	}
 }
@@ -85,7 +79,7 @@ func startSDK(t *testing.T, cfg participant.Config) (*participant.Participant, T
 	}}
 	cfg.Actions["check"] = participant.Marked()
 	p, err := participant.New(t.Context(), cfg)
-	must(t, err)
+	testkit.NoError(t, err)
 	t.Cleanup(p.Close)
 	return p, Target{
 		Handler: p.Handler(), Yes: `"yes"`, No: `"no"`, ReadOnly: `"read"`,

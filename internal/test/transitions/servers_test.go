@@ -20,10 +20,12 @@ import (
 	"github.com/assent-tx/assent/internal/agent/postgres"
 	"github.com/assent-tx/assent/internal/agent/redis"
 	"github.com/assent-tx/assent/internal/config"
+	"github.com/assent-tx/assent/internal/test/support/metrictest"
 	"github.com/assent-tx/assent/internal/test/support/mysqltest"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
 	"github.com/assent-tx/assent/internal/test/support/redistest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -32,7 +34,7 @@ func TestPostgreSQLFollowsTheTransitions(t *testing.T) {
 	server := pgtest.Start(t)
 	create := func(t *testing.T) (*sql.DB, string) {
 		name := "d" + strings.ToLower(rand.Text())
-		must(t, server.SQL(t.Context(), "postgres", "CREATE DATABASE "+name))
+		testkit.NoError(t, server.SQL(t.Context(), "postgres", "CREATE DATABASE "+name))
 		return open(t, "pgx", server.DSN(name)), server.DSN(name)
 	}
 	runModes(t, "postgres", participant.PostgreSQL(), participant.PostgreSQLPrepared(), create)
@@ -57,7 +59,7 @@ func TestRedisFollowsTheTransitions(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Options{})
 	client := server.Client(t, 0)
-	must(t, client.MSet(t.Context(), "n", 0, "text", "a").Err())
+	testkit.NoError(t, client.MSet(t.Context(), "n", 0, "text", "a").Err())
 	handler, _ := startAgent(t, "redis", server.DSN(0))
 	runWithEvidence(t, Target{
 		Handler:  handler,
@@ -66,7 +68,7 @@ func TestRedisFollowsTheTransitions(t *testing.T) {
 		ReadOnly: `{"commands":[{"op":"get","key":"n"}]}`,
 		Effects: func() int {
 			n, err := client.Get(t.Context(), "n").Int()
-			must(t, err)
+			testkit.NoError(t, err)
 			return n
 		},
 	})
@@ -115,7 +117,7 @@ func runModes(t *testing.T, kind string, rows, prepared participant.Dialect, cre
 		db, dsn := create(t)
 		effects := newCounter(t, db)
 		file := filepath.Join(t.TempDir(), "operations.yaml")
-		must(t, os.WriteFile(file, []byte(reservations), 0o600))
+		testkit.NoError(t, os.WriteFile(file, []byte(reservations), 0o600))
 		handler, registry := startAgent(t, kind, dsn, "--statement-timeout=1m", "--operations="+file)
 		runWithEvidence(t, Target{Handler: handler, Effects: effects, Yes: `{"op":"add"}`, No: `{"op":"refuse"}`})
 		expectUsed(t, registry, "assent_agent_grouped_calls_total")
@@ -127,10 +129,10 @@ func startAgent(t *testing.T, kind, dsn string, flags ...string) (http.Handler, 
 	t.Cleanup(coordinator.Close)
 	flags = append(flags, "--service="+Service, "--dsn="+dsn, "--coordinator="+coordinator.URL, "--orphan-after=1h")
 	settings, err := config.Databases{postgres.Kind(), mysql.Kind(), redis.Kind()}.Agent(kind, flags...)
-	must(t, err)
+	testkit.NoError(t, err)
 	registry := prometheus.NewRegistry()
 	a, err := agent.Open(t.Context(), settings, "http://agent.test", registry, quiet)
-	must(t, err)
+	testkit.NoError(t, err)
 	var running sync.WaitGroup
 	running.Go(func() { _ = a.Run(t.Context()) })
 	t.Cleanup(func() {
@@ -142,12 +144,7 @@ func startAgent(t *testing.T, kind, dsn string, flags ...string) (http.Handler, 
 
 // expectUsed checks that the cases have reached the fast path that a counter counts.
 func expectUsed(t *testing.T, registry *prometheus.Registry, counter string) {
-	families, err := registry.Gather()
-	must(t, err)
-	for _, family := range families {
-		if family.GetName() == counter && family.GetMetric()[0].GetCounter().GetValue() > 0 {
-			return
-		}
+	if metrictest.Value(t, registry, counter) == 0 {
+		t.Errorf("%s has counted nothing", counter)
 	}
-	t.Errorf("%s has counted nothing", counter)
 }

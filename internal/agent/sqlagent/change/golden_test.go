@@ -16,6 +16,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/text/yamlfile"
 )
 
@@ -30,24 +31,17 @@ func TestGolden(t *testing.T) {
 	}
 	for _, input := range inputs {
 		text, err := os.ReadFile(input)
-		must(t, err)
+		testkit.NoError(t, err)
 		for server, dialect := range map[string]Dialect{"postgres": PostgreSQL, "mysql": MySQL} {
 			path := strings.TrimSuffix(input, "yaml") + server + ".golden"
 			got := describeFiles(t, dialect, goldenTables(dialect), text)
 			if *updateGolden {
-				must(t, os.WriteFile(path, []byte(got), 0o600))
+				testkit.NoError(t, os.WriteFile(path, []byte(got), 0o600))
 			}
 			if want, err := os.ReadFile(path); err != nil || got != string(want) {
 				t.Errorf("%s differs (%v): run this test with -update, and review the diff", path, err)
 			}
 		}
-	}
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
 	}
 }
 
@@ -129,13 +123,13 @@ func describeFiles(t *testing.T, dialect Dialect, tables map[TableName]*Table, t
 		if errors.Is(err, io.EOF) {
 			return out.String()
 		}
-		must(t, err)
+		testkit.NoError(t, err)
 		f := File{
 			Dialect: dialect, Tables: tables, HasFacts: !doc.WithoutFacts, HasHolds: !doc.WithoutHolds,
 			HeldTargets: doc.HeldTargets, CommuteKeys: doc.CommuteKeys,
 		}
 		entries, err := yamlfile.Entries(&doc.Operations, "operations")
-		must(t, err)
+		testkit.NoError(t, err)
 		for _, e := range entries {
 			op, err := Parse(e.Key, e.Value)
 			if err != nil {
@@ -212,7 +206,7 @@ var storedRecipe = regexp.MustCompile(`recipe = '(\{.*?\})'`)
 // describeExpiry returns the statements that return a hold on each of two rows.
 func describeExpiry(t *testing.T, f File, encoded string) string {
 	r, err := f.Dialect.NewReturner(encoded, func(name TableName) (*Table, error) { return f.Tables[TableName{Name: name.Name}], nil })
-	must(t, err)
+	testkit.NoError(t, err)
 	var rows []*HeldRow
 	for _, values := range [][]string{{"31", "61"}, {"32", "62"}} {
 		key := slices.Clone(values[:len(r.key)])
@@ -226,8 +220,8 @@ func describeExpiry(t *testing.T, f File, encoded string) string {
 			rowKey = "[" + rowKey + "]"
 		}
 		row, err := r.Row(rowKey)
-		must(t, err)
-		must(t, r.Add(row, values[0], "held"))
+		testkit.NoError(t, err)
+		testkit.NoError(t, r.Add(row, values[0], "held"))
 		rows = append(rows, row)
 	}
 	return r.Lock(rows) + "\n#   " + r.Return(rows)

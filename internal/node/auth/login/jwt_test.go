@@ -13,6 +13,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/auth/access"
 	"github.com/assent-tx/assent/internal/node/auth/login/jwttest"
 	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 type claims = map[string]any
@@ -72,7 +73,7 @@ func TestVerifiedJWTsAreCached(t *testing.T) {
 	b.passed += 6 * time.Second
 	b.expect("expired since", short, refused)
 	sso.Down.Store(true)
-	check(t, os.WriteFile(b.file, bytes.Replace(b.text, []byte("[operate]"), []byte("[read]"), 1), 0))
+	testkit.NoError(t, os.WriteFile(b.file, bytes.Replace(b.text, []byte("[operate]"), []byte("[read]"), 1), 0))
 	b.passed += reloadInterval
 	if b.expect("other rules", long, "sso#shop").Has(access.Operate) {
 		t.Error("the cached identity kept a role that was removed from the file")
@@ -183,7 +184,7 @@ func TestIssuerKeysAreFetchedWithTheTokenFile(t *testing.T) {
 	sso.Rotate()
 	b.passed += minFetchInterval
 	b.expect("expired token", sso.Sign(nil), refused)
-	check(t, os.WriteFile(file, []byte("secret-2"), 0))
+	testkit.NoError(t, os.WriteFile(file, []byte("secret-2"), 0))
 	b.passed += minFetchInterval
 	b.expect("rotated token", sso.Sign(nil), "sso#shop")
 	if logged := b.logged.String(); !strings.Contains(logged, "service-account-issuer-discovery") || strings.Contains(logged, "secret-") {

@@ -19,20 +19,14 @@ import (
 
 	"github.com/assent-tx/assent/internal/node/auth/access"
 	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func fileWith(t testing.TB, text string) string {
 	file := filepath.Join(t.TempDir(), "identities.yaml")
-	check(t, os.WriteFile(file, []byte(text), 0o600))
+	testkit.NoError(t, os.WriteFile(file, []byte(text), 0o600))
 	return file
 }
 
@@ -48,7 +42,7 @@ func open(t *testing.T, text string) *bed {
 	b := &bed{t: t}
 	var err error
 	b.Identities, err = Open(fileWith(t, text), slog.New(slog.NewTextHandler(&b.logged, nil)))
-	check(t, err)
+	testkit.NoError(t, err)
 	start := time.Now()
 	b.now = func() time.Time { return start.Add(b.passed) }
 	return b
@@ -78,13 +72,13 @@ func (b *bed) expect(what, token, want string) *access.Identity {
 
 func TestTokensRotateWithoutARestart(t *testing.T) {
 	b := open(t, "# who may call\nidentities: []\n")
-	check(t, os.Chmod(b.file, 0o640))
+	testkit.NoError(t, os.Chmod(b.file, 0o640))
 	first, hash := NewToken()
-	check(t, AddToken(b.file, "shop", []string{"submit:a,b"}, hash))
+	testkit.NoError(t, AddToken(b.file, "shop", []string{"submit:a,b"}, hash))
 	b.expect("new", first, "shop")
 	b.expect("its hash", hash, refused)
 	second, hash := NewToken()
-	check(t, AddToken(b.file, "shop", nil, hash))
+	testkit.NoError(t, AddToken(b.file, "shop", nil, hash))
 	b.expect("second", second, "shop")
 	b.expect("first token alongside the second", first, "shop")
 	for _, revoked := range []struct {
@@ -92,13 +86,13 @@ func TestTokensRotateWithoutARestart(t *testing.T) {
 		token string
 	}{{1, first}, {0, second}} {
 		_, err := RevokeTokens(b.file, "shop", revoked.keep)
-		check(t, err)
+		testkit.NoError(t, err)
 		b.expect("the file is not read for each request", revoked.token, "shop")
 		b.passed += reloadInterval
 		b.expect("revoked", revoked.token, refused)
 	}
 	info, err := os.Stat(b.file)
-	check(t, err)
+	testkit.NoError(t, err)
 	if !bytes.HasPrefix(b.text, []byte("# who may call\n")) || info.Mode() != 0o640 {
 		t.Errorf("mode %v, text %s", info.Mode(), b.text)
 	}
@@ -113,7 +107,7 @@ func TestBrokenFileKeepsLastGoodIdentities(t *testing.T) {
 		func() error { return os.Chmod(b.file, 0o644) },
 		func() error { return os.Remove(b.file) },
 	} {
-		check(t, damage())
+		testkit.NoError(t, damage())
 		b.passed += reloadInterval
 		b.expect("known", token, "shop")
 		b.expect("unknown", token+"0", refused)
@@ -153,7 +147,7 @@ func TestInvalidIdentityFilesAreRejected(t *testing.T) {
 	}
 	for _, mode := range []os.FileMode{0o604, 0o602, 0o620} {
 		file := fileWith(t, "identities: []")
-		check(t, os.Chmod(file, mode))
+		testkit.NoError(t, os.Chmod(file, mode))
 		if _, err := Open(file, slog.New(slog.DiscardHandler)); err == nil || !strings.Contains(err.Error(), "chmod 600 "+file) {
 			t.Errorf("mode %o: %v", mode, err)
 		}
@@ -189,7 +183,7 @@ func TestErrorsNameLineAndCause(t *testing.T) {
 func TestEditAcceptsLenientSyntax(t *testing.T) {
 	b := open(t, "identities:\n- name: shop\n  roles: read # for now\n")
 	token, hash := NewToken()
-	check(t, AddToken(b.file, "shop", []string{"read"}, hash))
+	testkit.NoError(t, AddToken(b.file, "shop", []string{"read"}, hash))
 	if !b.expect("added", token, "shop").Has(access.Read) || !bytes.Contains(b.text, []byte("[read] # for now")) {
 		t.Errorf("the file is now:\n%s", b.text)
 	}
@@ -208,10 +202,10 @@ func TestEditStaysWithinTheSizeLimit(t *testing.T) {
 	if err := AddToken(b.file, "new", []string{"read"}, hash); err == nil || !strings.Contains(err.Error(), "was not changed") {
 		t.Fatalf("adding to a full file: %v", err)
 	}
-	check(t, b.Trouble())
+	testkit.NoError(t, b.Trouble())
 	b.expect("after the rejected edit", token, "shop")
 	_, err := RevokeTokens(b.file, "shop", 0)
-	check(t, errors.Join(err, b.Trouble()))
+	testkit.NoError(t, errors.Join(err, b.Trouble()))
 	b.expect("revoked", token, refused)
 }
 
@@ -249,7 +243,7 @@ func FuzzEdit(f *testing.F) {
 			return
 		}
 		table, err := parse(out)
-		check(t, err)
+		testkit.NoError(t, err)
 		if caller := table.tokens[digest{}]; caller == nil || caller.Name != "shop" {
 			t.Errorf("%q became %q", text, out)
 		}

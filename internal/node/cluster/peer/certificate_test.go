@@ -1,7 +1,6 @@
 package peer
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -10,11 +9,11 @@ import (
 	"log/slog"
 	"net"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/assent-tx/assent/internal/test/support/certtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // authority returns a new CA's pool and a function that issues certificates.
@@ -32,36 +31,18 @@ func authorityOf(t *testing.T) (pool *x509.CertPool, issue func(name string, fro
 	}
 }
 
-// lines is a log buffer that is safe for concurrent use.
-type lines struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (l *lines) Write(b []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.Write(b)
-}
-
-func (l *lines) count(text string) int {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return strings.Count(l.b.String(), text)
-}
-
 // Both ends log which certificate is outside its validity period, with the date. Repeated
 // connection attempts are logged only once.
 func TestInvalidCertificateDatesAreLogged(t *testing.T) {
 	b := &book{at: map[string][]string{}}
 	pool, issue := authorityOf(t)
 	now := time.Now().Truncate(time.Second)
-	logs := map[string]*lines{}
+	logs := map[string]*testkit.LogBuffer{}
 	start := func(member string, from, until time.Time) *Port {
 		p := port(t, b, member, "c", &tls.Config{
 			Certificates: []tls.Certificate{issue(member, from, until)}, RootCAs: pool, ClientCAs: pool, ClientAuth: tls.RequireAndVerifyClientCert, MinVersion: tls.VersionTLS13,
 		})
-		logs[member] = &lines{}
+		logs[member] = &testkit.LogBuffer{}
 		p.cfg.Logger = slog.New(slog.NewTextHandler(logs[member], nil))
 		p.Serve()
 		return p
@@ -98,11 +79,11 @@ func TestInvalidCertificateDatesAreLogged(t *testing.T) {
 		{"n2@2", since, 1},
 		{"n3@3", from, 1},
 	} {
-		for logs[want.at].count(want.text) < want.times && ctx.Err() == nil {
+		for strings.Count(logs[want.at].String(), want.text) < want.times && ctx.Err() == nil {
 			time.Sleep(5 * time.Millisecond)
 		}
-		if n := logs[want.at].count(want.text); n < want.times || n > 2 {
-			t.Errorf("%s says %q %d times:\n%s", want.at, want.text, n, logs[want.at].b.String())
+		if n := strings.Count(logs[want.at].String(), want.text); n < want.times || n > 2 {
+			t.Errorf("%s says %q %d times:\n%s", want.at, want.text, n, logs[want.at])
 		}
 	}
 }

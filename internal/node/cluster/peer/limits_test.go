@@ -7,14 +7,15 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/test/support/bubble"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestChannelWaitsWhileTheQueueIsFull(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		stalled := newStream(&conn{port: &Port{}}, true, false) // it has no writer
 		c, err := stalled.open(0)
-		must(t, err)
-		must(t, c.SetWriteDeadline(time.Now().Add(time.Second)))
+		testkit.NoError(t, err)
+		testkit.NoError(t, c.SetWriteDeadline(time.Now().Add(time.Second)))
 		if n, err := c.Write(make([]byte, windowBytes)); n != 256<<10 || !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("queued %d bytes, want 256 KiB and a timeout: %v", n, err)
 		}

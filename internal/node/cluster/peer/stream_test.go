@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
@@ -55,7 +56,7 @@ func (p *pair) proxy() *serveproc.Links {
 	links := serveproc.NewLinks()
 	p.t.Cleanup(links.Close)
 	at, err := links.Listen("n2", p.two.Addr().String())
-	must(p.t, err)
+	testkit.NoError(p.t, err)
 	p.book.set("n2@2", at)
 	return links
 }
@@ -63,31 +64,15 @@ func (p *pair) proxy() *serveproc.Links {
 // dial returns both ends of a connection to a shard. It retries, because a dial may be backing off.
 func (p *pair) dial(shard uint32, urgent bool) (near, far net.Conn) {
 	p.t.Helper()
-	eventually(p.t, "a connection", func() bool {
+	testkit.Await(p.t, "a connection", func() bool {
 		var err error
 		near, err = p.one.DialShared("n2@2", shard, urgent, patience)
 		return err == nil
 	})
 	far, err := p.shards[shard].Accept()
-	must(p.t, err)
-	must(p.t, errors.Join(near.SetDeadline(time.Now().Add(patience)), far.SetDeadline(time.Now().Add(patience))))
+	testkit.NoError(p.t, err)
+	testkit.NoError(p.t, errors.Join(near.SetDeadline(time.Now().Add(patience)), far.SetDeadline(time.Now().Add(patience))))
 	return near, far
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(patience); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("timed out waiting for", what)
-		}
-	}
 }
 
 // exchange sends a few bytes in each direction.
@@ -95,7 +80,7 @@ func exchange(t *testing.T, near, far net.Conn) {
 	t.Helper()
 	for _, ends := range [][2]net.Conn{{near, far}, {far, near}} {
 		_, err := ends[0].Write([]byte("ping"))
-		must(t, err)
+		testkit.NoError(t, err)
 		got := make([]byte, 4)
 		if _, err := io.ReadFull(ends[1], got); err != nil || string(got) != "ping" {
 			t.Fatalf("read %q: %v", got, err)
@@ -141,7 +126,7 @@ func TestChannelsShareAStream(t *testing.T) {
 			t.Error("an oversized message was accepted")
 		}
 		c, err := p.one.DialShared("n2@2", 9, false, patience)
-		must(t, err)
+		testkit.NoError(t, err)
 		if _, err := c.Read(make([]byte, 1)); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "no shard 9") {
 			t.Errorf("a channel to an unknown shard: %v", err)
 		}
@@ -175,8 +160,8 @@ func TestSlowShardBlocksNoOther(t *testing.T) {
 	p := newPair(t, nil)
 	stuck, unread := p.dial(0, false)
 	_, err := stuck.Write(make([]byte, windowBytes))
-	must(t, err)
-	must(t, stuck.SetWriteDeadline(time.Now().Add(20*time.Millisecond)))
+	testkit.NoError(t, err)
+	testkit.NoError(t, stuck.SetWriteDeadline(time.Now().Add(20*time.Millisecond)))
 	if n, err := stuck.Write([]byte{1}); n != 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Fatalf("wrote %d bytes beyond the window: %v", n, err)
 	}
@@ -186,7 +171,7 @@ func TestSlowShardBlocksNoOther(t *testing.T) {
 		t.Error("the message was not delivered")
 	}
 	_, err = io.ReadFull(unread, make([]byte, windowBytes))
-	must(t, errors.Join(err, stuck.SetWriteDeadline(time.Time{})))
+	testkit.NoError(t, errors.Join(err, stuck.SetWriteDeadline(time.Time{})))
 	exchange(t, stuck, unread)
 }
 
@@ -205,11 +190,11 @@ func TestStalledStreamIsBoundedAndSparesUrgentTraffic(t *testing.T) {
 	votes := three.Listener(0)
 	three.Serve()
 	entries, err := p.one.DialShared("n3@3", 0, false, patience)
-	must(t, err)
+	testkit.NoError(t, err)
 	_, err = votes.Accept()
-	must(t, err)
+	testkit.NoError(t, err)
 	message := make([]byte, MaxMessageBytes)
-	eventually(t, "a dropped message", func() bool {
+	testkit.Await(t, "a dropped message", func() bool {
 		for range 64 {
 			p.one.Post("n3@3", message)
 		}
@@ -224,10 +209,10 @@ func TestStalledStreamIsBoundedAndSparesUrgentTraffic(t *testing.T) {
 		t.Errorf("%d bytes are queued", queued)
 	}
 	near, err := p.one.DialShared("n3@3", 0, true, patience)
-	must(t, err)
+	testkit.NoError(t, err)
 	far, err := votes.Accept()
-	must(t, err)
-	must(t, errors.Join(near.SetDeadline(time.Now().Add(patience)), far.SetDeadline(time.Now().Add(patience))))
+	testkit.NoError(t, err)
+	testkit.NoError(t, errors.Join(near.SetDeadline(time.Now().Add(patience)), far.SetDeadline(time.Now().Add(patience))))
 	exchange(t, near, far)
 }
 
@@ -239,16 +224,16 @@ func TestDeadlineWakesAReader(t *testing.T) {
 		failed <- err
 	}()
 	c := near.(*channel)
-	eventually(t, "the reader to block", func() bool {
+	testkit.Await(t, "the reader to block", func() bool {
 		c.stream.mu.Lock()
 		defer c.stream.mu.Unlock()
 		return c.reader.waiting
 	})
-	must(t, near.SetReadDeadline(time.Now()))
+	testkit.NoError(t, near.SetReadDeadline(time.Now()))
 	if err := <-failed; !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Fatal(err)
 	}
-	must(t, near.SetReadDeadline(time.Time{}))
+	testkit.NoError(t, near.SetReadDeadline(time.Time{}))
 	exchange(t, near, far)
 }
 
@@ -284,7 +269,7 @@ func TestConnectionsAdaptWhenAPeerChangesVersion(t *testing.T) {
 		if _, shared := near.(*channel); shared == legacy || p.one.Post("n2@2", []byte("hello")) == legacy {
 			t.Errorf("legacy peer: %v, shared connection: %v", legacy, shared)
 		}
-		must(t, p.one.DialError("n2@2"))
+		testkit.NoError(t, p.one.DialError("n2@2"))
 	}
 }
 
@@ -315,9 +300,9 @@ func TestFailedDialsBackOffUntilThePeerConnects(t *testing.T) {
 		t.Fatalf("%d dials during the backoff: %v, %v", dials.Load()-before, own, shared)
 	}
 	_, err := p.two.Call(t.Context(), "n3@3", "echo", nil) // an inbound connection ends the backoff
-	must(t, err)
+	testkit.NoError(t, err)
 	_, err = from.DialShared("n2@2", 1, true, patience)
-	must(t, err)
+	testkit.NoError(t, err)
 }
 
 // Each invalid frame is counted, ends at most channel 1, and leaves channel 2 working.
@@ -371,12 +356,12 @@ func TestTruncatedFrameFailsTheReadAndDeliversNothing(t *testing.T) {
 	p := newPair(t, nil)
 	near, far := p.dial(0, false)
 	raw, err := p.one.link("n2@2").dial(t.Context(), hello{Kind: kindStream})
-	must(t, err)
+	testkit.NoError(t, err)
 	sent := frame{frameData, 1, 0, []byte("entries")}.append(frame{frameOpen, 1, 1, nil}.append(nil))
 	_, err = raw.Write(sent[:len(sent)-1])
-	must(t, errors.Join(err, raw.Conn.(*net.TCPConn).CloseWrite()))
+	testkit.NoError(t, errors.Join(err, raw.Conn.(*net.TCPConn).CloseWrite()))
 	cut, err := p.shards[1].Accept()
-	must(t, err)
+	testkit.NoError(t, err)
 	if got, err := io.ReadAll(cut); len(got) > 0 || !errors.Is(err, errTruncated) {
 		t.Errorf("read %q: %v", got, err)
 	}
@@ -395,9 +380,9 @@ func FuzzStream(f *testing.F) {
 		p := &Port{shards: map[uint32]*queue{0: {conns: make(chan net.Conn, 2)}}, onMessage: func([]byte) error { return nil }}
 		s := newStream(&conn{port: p}, dialer, false)
 		first, err := s.open(0)
-		must(t, err)
+		testkit.NoError(t, err)
 		_, err = first.Write([]byte("in flight"))
-		must(t, err)
+		testkit.NoError(t, err)
 		var decoded []byte
 		for frames := newFrameReader(bytes.NewReader(input)); ; {
 			next, err := frames.next()

@@ -26,6 +26,7 @@ import (
 	"github.com/assent-tx/assent/internal/config"
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -76,39 +77,23 @@ type fixture struct {
 	name                       string // of the agents' service
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func exec(t *testing.T, db *sql.DB, statements ...string) {
 	t.Helper()
 	for _, statement := range statements {
 		_, err := db.Exec(statement) // also in a test's clean-up, when its context has ended
-		must(t, err)
+		testkit.NoError(t, err)
 	}
 }
 
 func value(t *testing.T, db *sql.DB, query string) (v string) {
 	t.Helper()
-	must(t, db.QueryRow(query).Scan(&v))
+	testkit.NoError(t, db.QueryRow(query).Scan(&v))
 	return v
-}
-
-func eventually(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	for deadline, tick := time.Now().Add(patience), time.Tick(2*time.Millisecond); !holds(); <-tick {
-		if time.Now().After(deadline) {
-			t.Fatal("timed out waiting until " + what)
-		}
-	}
 }
 
 func (e *engine) open(t *testing.T, dsn string) *sql.DB {
 	db, err := sql.Open(e.driver, dsn)
-	must(t, err)
+	testkit.NoError(t, err)
 	t.Cleanup(func() { db.Close() })
 	return db
 }
@@ -136,7 +121,7 @@ func (e *engine) newFixture(t *testing.T) *fixture {
 			Undo: func(context.Context, *sql.Tx, json.RawMessage, json.RawMessage) error { return nil },
 		}},
 	})
-	must(t, err)
+	testkit.NoError(t, err)
 	t.Cleanup(p.Close)
 	f.service = p
 	// The first calls also store the cluster and the definitions, and so would not show that a path lacks a guard.
@@ -153,11 +138,11 @@ func (f *fixture) openAgent() (*agent.Agent, error) {
 	coordinator := porttest.NewServer(f.t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintf(w, `{"cluster":%q}`, cluster) }))
 	f.t.Cleanup(coordinator.Close)
 	file := filepath.Join(f.t.TempDir(), "operations.yaml")
-	must(f.t, os.WriteFile(file, []byte(strings.ReplaceAll(operations, "$1", f.placeholder)), 0o600))
+	testkit.NoError(f.t, os.WriteFile(file, []byte(strings.ReplaceAll(operations, "$1", f.placeholder)), 0o600))
 	settings, err := config.Databases{postgres.Kind(), mysql.Kind()}.Agent(f.kind, append([]string{
 		"--service=" + f.name, "--dsn=" + f.agentDSN, "--operations=" + file, "--coordinator=" + coordinator.URL, "--statement-timeout=1m", "--orphan-after=1h",
 	}, f.flags...)...)
-	must(f.t, err)
+	testkit.NoError(f.t, err)
 	a, err := agent.Open(f.t.Context(), settings, coordinator.URL, nil, slog.New(slog.DiscardHandler))
 	if err == nil {
 		f.t.Cleanup(a.Close)
@@ -167,7 +152,7 @@ func (f *fixture) openAgent() (*agent.Agent, error) {
 
 func (f *fixture) startAgent() participant.Resource {
 	a, err := f.openAgent()
-	must(f.t, err)
+	testkit.NoError(f.t, err)
 	var running sync.WaitGroup
 	running.Go(func() { _ = a.Run(f.t.Context()) })
 	f.t.Cleanup(running.Wait)
@@ -258,7 +243,7 @@ func (f *fixture) beginMarked(ctx context.Context, c *participant.Call) (*sql.Tx
 func (f *fixture) ownBranch() *participant.Call {
 	c := f.branch("write")
 	conn, err := f.agentDB.Conn(f.t.Context())
-	must(f.t, err)
+	testkit.NoError(f.t, err)
 	defer conn.Close()
 	f.prepareOwn(f.t.Context(), f.t, conn, fmt.Sprintf(`{"cluster":%q,"service":"bank","identity":%q,"transaction":%q,"branch":1,"term":1,
 		"token":%q,"shard":0,"shards":1,"timeout_ms":60000}`, cluster, f.identity(), c.Transaction, token))

@@ -19,6 +19,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/test/support/mysqltest"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -30,7 +31,7 @@ func TestPostgreSQLGuards(t *testing.T) {
 	e.prepareOwn = func(ctx context.Context, t *testing.T, conn *sql.Conn, ticket string) {
 		run(ctx, t, conn, `BEGIN`, `SELECT assent_v1.enter_own('`+ticket+`')`)
 		var prepare string
-		must(t, conn.QueryRowContext(ctx, `SELECT assent_v1.seal(NULL)::json ->> 'prepare'`).Scan(&prepare))
+		testkit.NoError(t, conn.QueryRowContext(ctx, `SELECT assent_v1.seal(NULL)::json ->> 'prepare'`).Scan(&prepare))
 		run(ctx, t, conn, prepare)
 	}
 	newSessions := e.open(t, pg.DSN("postgres")) // one sees a change only after the others were signaled
@@ -38,7 +39,7 @@ func TestPostgreSQLGuards(t *testing.T) {
 	set := func(name, to string) func(*fixture) {
 		return func(f *fixture) {
 			exec(f.t, e.admin, `ALTER SYSTEM SET `+name+` = `+to, `SELECT pg_reload_conf()`)
-			eventually(f.t, name+" has changed", func() bool { return value(f.t, newSessions, `SHOW `+name) == to })
+			testkit.Await(f.t, name+" has changed", func() bool { return value(f.t, newSessions, `SHOW `+name) == to })
 		}
 	}
 	t.Run("fsync", func(t *testing.T) { e.rejects(t, "fsync=off", isDurable, set("fsync", "off"), set("fsync", "on")) })
@@ -54,11 +55,11 @@ func TestPostgreSQLGuards(t *testing.T) {
 		hasty.dsn = func(database string) string { return pg.DSN(database) + "&synchronous_commit=local" }
 		var stop func()
 		hasty.rejects(t, "", isDurable, func(f *fixture) {
-			must(t, pg.WaitFor(t.Context(), "absent"))
+			testkit.NoError(t, pg.WaitFor(t.Context(), "absent"))
 			stop = endWaits(t, e.admin)
 		}, func(*fixture) {
 			stop()
-			must(t, pg.WaitFor(t.Context(), ""))
+			testkit.NoError(t, pg.WaitFor(t.Context(), ""))
 		})
 	})
 	t.Run("resubmission", e.rejectsResubmission)
@@ -150,15 +151,15 @@ func endWaits(t *testing.T, admin *sql.DB) (stop func()) {
 func run(ctx context.Context, t *testing.T, conn *sql.Conn, statements ...string) {
 	for _, statement := range statements {
 		_, err := conn.ExecContext(ctx, statement)
-		must(t, err)
+		testkit.NoError(t, err)
 	}
 }
 
 func prepareOwnXA(ctx context.Context, t *testing.T, conn *sql.Conn, ticket string) {
 	var reply []byte
 	var script struct{ Enter, Prepare []string }
-	must(t, conn.QueryRowContext(ctx, `CALL assent_v1_begin_own(?, 'READ COMMITTED')`, ticket).Scan(&reply))
-	must(t, json.Unmarshal(reply, &script))
+	testkit.NoError(t, conn.QueryRowContext(ctx, `CALL assent_v1_begin_own(?, 'READ COMMITTED')`, ticket).Scan(&reply))
+	testkit.NoError(t, json.Unmarshal(reply, &script))
 	run(ctx, t, conn, append(script.Enter, script.Prepare...)...)
 }
 
@@ -315,7 +316,7 @@ func (e *engine) waits(t *testing.T, waiting string, require, release func(*fixt
 				_, err = send(t.Context())
 			}
 		}()
-		eventually(t, p.name+" waits", func() bool {
+		testkit.Await(t, p.name+" waits", func() bool {
 			select {
 			case <-done:
 				t.Errorf("%s: responded without the standby", p.name)

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"net/http"
 	"strings"
@@ -20,6 +19,7 @@ import (
 	"github.com/assent-tx/assent/internal/config"
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -93,9 +93,9 @@ func (e *engine) endsOrphans(t *testing.T) {
 				}
 			}
 			left, err := s.tool.Prepared(t.Context(), "")
-			must(t, err)
+			testkit.NoError(t, err)
 			for _, b := range left {
-				must(t, s.tool.Finish(t.Context(), b, rollback))
+				testkit.NoError(t, s.tool.Finish(t.Context(), b, rollback))
 			}
 		})
 	}
@@ -118,13 +118,13 @@ func (s *site) register(name string, r participant.Resource) {
 func (s *site) use(bank *fixture) {
 	settings, err := config.Databases{postgres.Kind(), mysql.Kind()}.Agent(bank.kind,
 		"--service=bank", "--dsn="+bank.agentDSN, "--coordinator="+s.URL, "--orphan-after=1ns")
-	must(s.t, err)
+	testkit.NoError(s.t, err)
 	settings.FinishOnly = true
 	s.tool, err = agent.Open(s.t.Context(), settings, "", nil, slog.New(slog.DiscardHandler))
-	must(s.t, err)
+	testkit.NoError(s.t, err)
 	s.t.Cleanup(s.tool.Close)
 	binding, err := s.tool.Binding(s.t.Context())
-	must(s.t, err)
+	testkit.NoError(s.t, err)
 	s.bank, s.cluster = bank, binding.Coordinator
 }
 
@@ -144,7 +144,7 @@ func (s *site) arrange(t *testing.T, p orphanPath, owner string) (orphans []orph
 				})
 				if record == "rolled back" {
 					_, err := s.Client.Rollback(t.Context(), c.Transaction)
-					must(t, err)
+					testkit.NoError(t, err)
 				}
 				s.setMark(t, *c, mark)
 				orphans = append(orphans, orphan{c, fmt.Sprintf("named %t, %s, %s, mark: %s", named, operation, record, mark), mark, outcomes[results[i]]})
@@ -167,12 +167,12 @@ func (s *site) setMark(t *testing.T, c participant.Call, mark string) {
 	c.Cluster, c.Service = s.cluster, "shop"
 	switch mark {
 	case "yes":
-		must(t, s.shop.mark(t.Context(), &c))
+		testkit.NoError(t, s.shop.mark(t.Context(), &c))
 	case "no":
 		s.shop.response(check(s.shop, &c))
 	case "open":
 		tx, err := s.shop.beginMarked(t.Context(), &c)
-		must(t, err)
+		testkit.NoError(t, err)
 		t.Cleanup(func() { _ = tx.Rollback() })
 	case "cleaned up":
 		if value(t, s.shop.agentDB, `SELECT count(*) FROM assent_watermark WHERE shards > 0`) != "0" {
@@ -182,8 +182,8 @@ func (s *site) setMark(t *testing.T, c participant.Call, mark string) {
 		do.Transaction, do.ForgottenBelow = s.newID(""), txnid.Floor(uint64(s.watermark.UnixMilli())).String()
 		do.Action, do.Operations = s.shop.check, append(do.Operations, localcommit.Request{}.Encode())
 		_, err := participant.ActionsOf(s.shop.agent).Do(t.Context(), do)
-		must(t, err)
-		eventually(t, "the watermark has risen", func() bool {
+		testkit.NoError(t, err)
+		testkit.Await(t, "the watermark has risen", func() bool {
 			return value(t, s.shop.agentDB, `SELECT count(*) FROM assent_watermark WHERE shards > 0`) != "0"
 		})
 	}
@@ -192,10 +192,10 @@ func (s *site) setMark(t *testing.T, c participant.Call, mark string) {
 func finishes(phase participant.Phase) func(*site, []orphan) {
 	return func(s *site, _ []orphan) {
 		branches, err := s.tool.Prepared(s.t.Context(), "")
-		must(s.t, err)
+		testkit.NoError(s.t, err)
 		for _, b := range branches {
 			if _, err := s.tool.Confirm(s.t.Context(), b, phase); !errors.Is(err, agent.ErrUnconfirmed) {
-				must(s.t, errors.Join(err, s.tool.Finish(s.t.Context(), b, phase)))
+				testkit.NoError(s.t, errors.Join(err, s.tool.Finish(s.t.Context(), b, phase)))
 			}
 		}
 	}
@@ -204,11 +204,11 @@ func finishes(phase participant.Phase) func(*site, []orphan) {
 func rebinds(chosen participant.Phase) func(*site, []orphan) {
 	return func(s *site, _ []orphan) {
 		binding, err := s.tool.Binding(s.t.Context())
-		must(s.t, err)
+		testkit.NoError(s.t, err)
 		for _, b := range binding.InDoubt {
 			phase, _, err := s.tool.Decide(s.t.Context(), binding, b, chosen)
 			if !errors.Is(err, agent.ErrUnconfirmed) && phase != "" {
-				must(s.t, errors.Join(err, s.tool.Finish(s.t.Context(), b, phase)))
+				testkit.NoError(s.t, errors.Join(err, s.tool.Finish(s.t.Context(), b, phase)))
 			}
 		}
 	}
@@ -216,7 +216,7 @@ func rebinds(chosen participant.Phase) func(*site, []orphan) {
 
 func agentSweeps(s *site, _ []orphan) {
 	for range 3 {
-		must(s.t, s.tool.Sweep(s.t.Context()))
+		testkit.NoError(s.t, s.tool.Sweep(s.t.Context()))
 	}
 }
 
@@ -230,8 +230,8 @@ func nodeSweeps(s *site, orphans []orphan) {
 	}
 	s.register("bank", s.bank.agent)
 	var findings string
-	eventually(s.t, "the orphans are reported", func() bool {
-		findings = s.get("/v1/findings")
+	testkit.Await(s.t, "the orphans are reported", func() bool {
+		findings = testkit.Get(s.t, s.URL+"/v1/findings")
 		return strings.Contains(findings, "bank holds")
 	})
 	for _, want := range []string{
@@ -248,7 +248,7 @@ func nodeSweeps(s *site, orphans []orphan) {
 			Action      string
 		}
 	}
-	must(s.t, json.Unmarshal([]byte(s.get("/v1/recovery")), &list))
+	testkit.NoError(s.t, json.Unmarshal([]byte(testkit.Get(s.t, s.URL+"/v1/recovery")), &list))
 	advised := map[string]string{}
 	for _, e := range list.Entries {
 		advised[e.Transaction.ID] = e.Action
@@ -259,16 +259,4 @@ func nodeSweeps(s *site, orphans []orphan) {
 			s.t.Errorf("%s: the recovery list advises %q, want %q", o.name, got, want)
 		}
 	}
-}
-
-func (s *site) get(path string) string {
-	request, err := http.NewRequestWithContext(s.t.Context(), http.MethodGet, s.URL+path, nil)
-	must(s.t, err)
-	request.Close = true
-	response, err := http.DefaultClient.Do(request)
-	must(s.t, err)
-	defer response.Body.Close()
-	body, err := io.ReadAll(response.Body)
-	must(s.t, err)
-	return string(body)
 }

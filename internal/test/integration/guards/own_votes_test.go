@@ -10,6 +10,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/test/support/mysqltest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -66,7 +67,7 @@ func (e *engine) waitsForNewPlugin(t *testing.T, role string) {
 		defer voted()
 		_, _ = send(t.Context())
 	}()
-	eventually(t, "the vote waits or responds", func() bool {
+	testkit.Await(t, "the vote waits or responds", func() bool {
 		return voting.Err() != nil || value(t, e.admin, `SELECT count(*) FROM information_schema.processlist WHERE state LIKE '%semi-sync ACK%'`) != "0"
 	})
 	if voting.Err() != nil {
@@ -84,11 +85,11 @@ func (e *engine) waitsForNewPlugin(t *testing.T, role string) {
 func (f *fixture) openOwnBranch() *participant.Call {
 	c := f.branch("write")
 	tx, err := f.agentDB.Begin()
-	must(f.t, err)
-	f.t.Cleanup(func() { must(f.t, tx.Rollback()) })
+	testkit.NoError(f.t, err)
+	f.t.Cleanup(func() { testkit.NoError(f.t, tx.Rollback()) })
 	_, err = tx.Exec(`INSERT INTO assent_outcome (txn, branch, state, digest, op_count, one_phase, token, term, home, updated_ms, session)
 		VALUES (?, 1, 'committed', '', 0, FALSE, '', 0, 0, 0, 'own')`, c.Transaction)
-	must(f.t, err)
+	testkit.NoError(f.t, err)
 	return c
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/protocol/evidence"
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -76,7 +77,7 @@ var paths = []path{
 
 	{name: "check of a mark", want: `"committed"`, arrange: func(f *fixture) call {
 		c := f.branch("write")
-		must(f.t, f.mark(f.t.Context(), c))
+		testkit.NoError(f.t, f.mark(f.t.Context(), c))
 		return check(f, c)
 	}},
 	{name: "check without a mark", want: `"rolled_back"`, arrange: func(f *fixture) call { return check(f, f.branch("write")) }},
@@ -165,7 +166,7 @@ func executed(f *fixture) call {
 	x, err := f.agent.(interface {
 		Execute(context.Context, *participant.Call) (participant.Execution, error)
 	}).Execute(f.t.Context(), execute)
-	must(f.t, err)
+	testkit.NoError(f.t, err)
 	if !x.Executed {
 		f.t.Fatalf("execute: %+v", x)
 	}

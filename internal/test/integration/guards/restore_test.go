@@ -12,6 +12,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/evidence"
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -19,10 +20,10 @@ import (
 func (e *engine) listsMarks(t *testing.T) {
 	f := e.withAgent(t, "bank")
 	yes, no, open := f.branch("write"), f.branch("write"), f.branch("write")
-	must(t, f.mark(t.Context(), yes))
+	testkit.NoError(t, f.mark(t.Context(), yes))
 	f.response(check(f, no))
 	tx, err := f.beginMarked(t.Context(), open)
-	must(t, err)
+	testkit.NoError(t, err)
 	t.Cleanup(func() { _ = tx.Rollback() })
 	for after, want := range map[string][]evidence.Mark{
 		txnid.Floor(0).String(): {{Transaction: yes.Transaction, Scope: localcommit.Scope("bank", token)}},
@@ -40,7 +41,9 @@ var agentTables = []string{"assent_cluster", "assent_outcome", "assent_v1_decisi
 // awaitNextSecond is needed because MySQL and MariaDB record a table's creation in whole seconds.
 func (f *fixture) awaitNextSecond() {
 	now := value(f.t, f.admin, `SELECT now()`)
-	eventually(f.t, "the next second has begun", func() bool { return value(f.t, f.admin, `SELECT now(3) - INTERVAL 0.1 SECOND`)[:len(now)] > now })
+	testkit.Await(f.t, "the next second has begun", func() bool {
+		return value(f.t, f.admin, `SELECT now(3) - INTERVAL 0.1 SECOND`)[:len(now)] > now
+	})
 }
 
 // reload replaces tables as a MySQL dump does.
@@ -67,7 +70,7 @@ func (e *engine) waitsForDump(t *testing.T) {
 		}
 		const count = `SELECT count(*) FROM effect`
 		before := value(t, f.agentDB, count)
-		eventually(t, "the prepared branch has committed", func() bool {
+		testkit.Await(t, "the prepared branch has committed", func() bool {
 			_, _ = end(t.Context())
 			return value(t, f.agentDB, count) != before
 		})

@@ -10,6 +10,7 @@ import (
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/assenttest"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -20,10 +21,10 @@ func (e *engine) rejectsResubmission(t *testing.T) {
 	s := &site{Coordinator: assenttest.Start(t), t: t, shop: e.withAgent(t, "shop")}
 	s.register("shop", s.shop.agent)
 	s.register("bank", e.withAgent(t, "bank").agent)
-	must(t, s.shop.mark(t.Context(), &participant.Call{Transaction: stored, Token: token}))
+	testkit.NoError(t, s.shop.mark(t.Context(), &participant.Call{Transaction: stored, Token: token}))
 	submit := func(id string) error {
 		tx, err := s.shop.agentDB.BeginTx(t.Context(), nil)
-		must(t, err)
+		testkit.NoError(t, err)
 		refused := assent.Operation{Service: "bank", Payload: map[string]any{"op": "deny", "id": id}}
 		_, err = s.Client.Commit(t.Context(), assent.Local("shop", tx), assent.Submission{ID: id, Operations: []assent.Operation{refused}})
 		return err

@@ -16,24 +16,25 @@ import (
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/assenttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // adapters returns a function for each built-in adapter, which begins a transaction. Each reuses one connection.
 func (s *system) adapters(t *testing.T) []func() assent.LocalTx {
 	all := []func() assent.LocalTx{func() assent.LocalTx {
 		tx, err := s.db.BeginTx(t.Context(), nil)
-		check(t, err)
+		testkit.NoError(t, err)
 		return assent.Local("shop-db", tx)
 	}}
 	if s.driver != "pgx" {
 		return all
 	}
 	pool, err := pgxpool.New(t.Context(), s.dsn("app", "shop")+"&pool_max_conns=1")
-	check(t, err)
+	testkit.NoError(t, err)
 	t.Cleanup(pool.Close)
 	return append(all, func() assent.LocalTx {
 		tx, err := pool.Begin(t.Context())
-		check(t, err)
+		testkit.NoError(t, err)
 		return assent.LocalPgx("shop-db", tx)
 	})
 }
@@ -102,7 +103,7 @@ func (s *system) randomSavepoints(t *testing.T) {
 		recorder, prefix, inserted := assenttest.NewRecorder(t), fmt.Sprint("line", i), 0
 		for seed := range uint64(30) {
 			p := &program{Rand: rand.New(rand.NewPCG(seed, 0)), local: begin(), prefix: fmt.Sprintf("%s-%02d", prefix, seed)}
-			check(t, recorder.Client.RunLocal(t.Context(), p.local, assent.Submission{}, func(ctx context.Context) (err error) {
+			testkit.NoError(t, recorder.Client.RunLocal(t.Context(), p.local, assent.Submission{}, func(ctx context.Context) (err error) {
 				for n := p.IntN(16); n > 0 && err == nil; n-- {
 					err = p.step(ctx)
 				}
@@ -118,7 +119,7 @@ func (s *system) randomSavepoints(t *testing.T) {
 	}
 
 	local, order := s.order(t)
-	check(t, s.Client.RunLocal(t.Context(), local, assent.Submission{Timeout: payment(order).Timeout}, func(ctx context.Context) error {
+	testkit.NoError(t, s.Client.RunLocal(t.Context(), local, assent.Submission{Timeout: payment(order).Timeout}, func(ctx context.Context) error {
 		return assent.Add(ctx, payment(order).Operations...)
 	}))
 	s.want(t, order, 1, 1)
@@ -135,7 +136,7 @@ func (s *system) failedRuns(t *testing.T) {
 		"operations": func(ctx context.Context, l assent.LocalTx) error { return l.Exec(ctx, "ROLLBACK TO SAVEPOINT outside") },
 	} {
 		local, order := s.order(t)
-		check(t, local.Exec(t.Context(), "SAVEPOINT outside"))
+		testkit.NoError(t, local.Exec(t.Context(), "SAVEPOINT outside"))
 		var late context.Context
 		err := s.Client.RunLocal(t.Context(), local, assent.Submission{}, func(ctx context.Context) error {
 			late = ctx //nolint:fatcontext // to use it too late
@@ -161,7 +162,7 @@ func (s *system) storesResult(t *testing.T) {
 	submission := payment(order)
 	submission.Operations = append(submission.Operations, assent.Operation{Service: "cards", Action: "charge", Payload: order})
 	_, err := s.Client.Commit(t.Context(), local, submission)
-	check(t, err)
+	testkit.NoError(t, err)
 	s.want(t, order, 1, 1)
 	s.want(t, "ch_1", 1, 0)
 }

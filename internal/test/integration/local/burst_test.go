@@ -17,6 +17,7 @@ import (
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/assenttest"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // These tests repeat those of ReserveFirstLimit in package client with real servers, in real time.
@@ -37,7 +38,7 @@ type rushedShop struct {
 
 func TestReserveFirstUnderLoad(t *testing.T) {
 	guide, err := os.ReadFile("../../../../docs/guides/go-client.md")
-	check(t, err)
+	testkit.NoError(t, err)
 	s := &rushedShop{system: (&system{server: postgreSQLServer(pgtest.Start(t))}).withDeclaredBank(t, string(guide))}
 	s.sql(t, "guide_bank", fmt.Sprint(`UPDATE account SET balance = `, burstBalance))
 	s.db = s.open(t, s.admin, "guide_shop")
@@ -58,8 +59,8 @@ func TestReserveFirstUnderLoad(t *testing.T) {
 	t.Run("a hot key holds up no other order", func(t *testing.T) {
 		s.Service("seats")
 		key := assent.Exclusive("seat/1")
-		check(t, s.Client.Run(t.Context(), func(ctx context.Context, tx *assent.Tx) error {
-			check(t, tx.Lock(ctx, key.Of("seats")))
+		testkit.NoError(t, s.Client.Run(t.Context(), func(ctx context.Context, tx *assent.Tx) error {
+			testkit.NoError(t, tx.Lock(ctx, key.Of("seats")))
 			s.beside(t, "active", assent.Operation{Service: "seats", Payload: 1, Locks: []assent.Lock{key}})
 			return nil
 		}, assent.WithTimeout(10*time.Minute), assent.WithIdleTimeout(10*time.Minute)))
@@ -104,8 +105,8 @@ func (s *rushedShop) finish(t *testing.T) map[string]int {
 	s.callers.Wait()
 	t.Logf("outcomes: %v", s.outcomes)
 	orders, err := strconv.Atoi(s.sql(t, "guide_shop", `SELECT count(*) FROM orders`))
-	check(t, err)
-	eventually(t, "the balance matches the orders", func() bool {
+	testkit.NoError(t, err)
+	testkit.Await(t, "the balance matches the orders", func() bool {
 		return s.sql(t, "guide_bank", `SELECT balance FROM account`) == strconv.Itoa(burstBalance-orders)
 	})
 	return s.outcomes
@@ -115,14 +116,14 @@ func (s *rushedShop) exhaustedPool(t *testing.T) {
 	var taken []*sql.Conn
 	for range burstPool {
 		conn, err := s.db.Conn(t.Context())
-		check(t, err)
+		testkit.NoError(t, err)
 		taken = append(taken, conn)
 	}
 	const orders = 5000
 	s.start(t.Context(), orders, debit)
 	time.Sleep(time.Minute) // the outage
 	for _, conn := range taken {
-		check(t, conn.Close())
+		testkit.NoError(t, conn.Close())
 	}
 	// Without the limit, every order would have expired in the first 10 s.
 	if got := s.finish(t); got["NO_CONNECTION"] == 0 || got["committed"] == 0 || got["NO_CONNECTION"]+got["committed"] != orders {
@@ -143,7 +144,7 @@ func (s *rushedShop) beside(t *testing.T, state string, op assent.Operation) {
 			}
 		})
 	}
-	eventually(t, "more calls than the limit have submitted", func() bool {
+	testkit.Await(t, "more calls than the limit have submitted", func() bool {
 		time.Sleep(time.Second) // the list is costly
 		return strings.Count(s.request(t, "GET", "/v1/transactions?page_size=300&state="+state), `"began_at"`) > 128
 	})

@@ -16,6 +16,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/evidence"
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/protocol/outcome"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -68,7 +69,7 @@ func (c *checks) commit(t *testing.T, id string) bool {
 	tx, order := begin(t, c.db, sql.LevelDefault)
 	err := errors.Join(c.mark(t, tx, id), tx.Commit())
 	var exists bool
-	check(t, c.db.QueryRowContext(t.Context(), `SELECT count(*) > 0 FROM orders WHERE id = '`+order+`'`).Scan(&exists))
+	testkit.NoError(t, c.db.QueryRowContext(t.Context(), `SELECT count(*) > 0 FROM orders WHERE id = '`+order+`'`).Scan(&exists))
 	if exists != (err == nil) {
 		t.Errorf("the order exists: %t, but the error is %v", exists, err)
 	}
@@ -84,7 +85,7 @@ func (c *checks) transitions(t *testing.T) {
 		for i := range steps {
 			kind := []outcome.Kind{outcome.LocalMark, outcome.Check}[sequence>>i&1]
 			step, err := outcome.Next(row, outcome.Call{Kind: kind})
-			check(t, err)
+			testkit.NoError(t, err)
 			yes := step.Response.Value == outcome.Yes
 			if kind == outcome.Check {
 				c.want(t, id, resultOf[yes])
@@ -99,10 +100,10 @@ func (c *checks) transitions(t *testing.T) {
 func (c *checks) openTransaction(t *testing.T) {
 	for want, end := range map[localcommit.Result]func(*sql.Tx) error{localcommit.Committed: (*sql.Tx).Commit, localcommit.RolledBack: (*sql.Tx).Rollback} {
 		tx, id := begin(t, c.db, sql.LevelDefault)
-		check(t, c.mark(t, tx, id))
+		testkit.NoError(t, c.mark(t, tx, id))
 		c.want(t, id, localcommit.Open)
 		c.want(t, assent.NewID(), localcommit.RolledBack) // its neighbor is not locked
-		check(t, end(tx))
+		testkit.NoError(t, end(tx))
 		c.want(t, id, want)
 	}
 }
@@ -110,7 +111,7 @@ func (c *checks) openTransaction(t *testing.T) {
 func (c *checks) lateMark(t *testing.T) {
 	for _, level := range []sql.IsolationLevel{sql.LevelReadUncommitted, sql.LevelReadCommitted, sql.LevelRepeatableRead, sql.LevelSerializable} {
 		tx, id := begin(t, c.db, level)
-		check(t, tx.QueryRowContext(t.Context(), `SELECT count(*) FROM orders`).Scan(new(int))) // takes the snapshot
+		testkit.NoError(t, tx.QueryRowContext(t.Context(), `SELECT count(*) FROM orders`).Scan(new(int))) // takes the snapshot
 		c.want(t, id, localcommit.RolledBack)
 		if c.mark(t, tx, id) == nil {
 			t.Errorf("%v: the mark succeeded", level)
@@ -122,7 +123,7 @@ func (c *checks) lateMark(t *testing.T) {
 
 func (c *checks) secondMark(t *testing.T) {
 	tx, id := begin(t, c.db, sql.LevelDefault)
-	check(t, c.mark(t, tx, id))
+	testkit.NoError(t, c.mark(t, tx, id))
 	wantError(t, c.mark(t, tx, id), "has already run")
 	_ = tx.Commit()
 	c.want(t, id, localcommit.RolledBack)
@@ -155,10 +156,10 @@ func (c *checks) standby(t *testing.T) {
 		c.sql(t, c.adminDatabase, c.requireStandby...)
 		done := make(chan error, 1)
 		done <- nil
-		eventually(t, "a check waits", func() bool {
+		testkit.Await(t, "a check waits", func() bool {
 			select {
 			case err := <-done: // the setting takes a moment to reach every session
-				check(t, err)
+				testkit.NoError(t, err)
 				go func() {
 					_, err := c.call(t.Context(), id, "", "")
 					done <- err
@@ -168,7 +169,7 @@ func (c *checks) standby(t *testing.T) {
 			return c.sql(t, c.adminDatabase, c.countWaiting) != "0"
 		})
 		c.sql(t, c.adminDatabase, c.dropStandby...)
-		check(t, <-done)
+		testkit.NoError(t, <-done)
 	}
 }
 
@@ -184,15 +185,15 @@ func (c *checks) deletion(t *testing.T) {
 		c.sql(t, c.name, "BEGIN", insertOrder(id), localcommit.Mark(c.action, id, c.identity, scope), "COMMIT")
 	}
 	tx, _ := begin(t, c.db, sql.LevelDefault)
-	check(t, c.mark(t, tx, open))
+	testkit.NoError(t, c.mark(t, tx, open))
 	read := func() evidence.Report {
 		report, err := evidence.Of(c.agent)(t.Context(), c.identity, evidence.Request{Branches: []evidence.Branch{{Transaction: yes, Branch: evidence.LocalCommit}}})
-		check(t, err)
+		testkit.NoError(t, err)
 		return report
 	}
 
 	_, err := c.call(t.Context(), below, below, "another run")
-	check(t, err)
+	testkit.NoError(t, err)
 	for range 30 {
 		if report := read(); report.Outcomes[0] != outcome.Committed || len(report.Watermarks) > 0 {
 			t.Fatalf("an unverified server has deleted its evidence: %+v", report)
@@ -200,14 +201,14 @@ func (c *checks) deletion(t *testing.T) {
 	}
 
 	_, err = c.call(t.Context(), below, below, read().Run)
-	check(t, err)
-	eventually(t, "the row is deleted", func() bool { return read().Outcomes[0] == outcome.Unknown })
+	testkit.NoError(t, err)
+	testkit.Await(t, "the row is deleted", func() bool { return read().Outcomes[0] == outcome.Unknown })
 	if got := read().Watermarks; !slices.Contains(got, evidence.Watermark{Shards: 2, Below: below}) {
 		t.Errorf("watermarks = %v, so the deleted row looks lost", got)
 	}
 	c.want(t, yes, localcommit.Forgotten)
 	c.want(t, beforeRestore, localcommit.Committed)
-	check(t, tx.Rollback())
+	testkit.NoError(t, tx.Rollback())
 	left := strings.Fields(c.sql(t, c.name, `SELECT txn FROM `+c.table+` WHERE txn <= '`+below+`' ORDER BY txn`))
 	if want := []string{no, beforeRestore, otherService, otherShard, below}; !slices.Equal(left, want) {
 		t.Errorf("rows = %v, want %v", left, want)
@@ -227,7 +228,7 @@ func (c *checks) readOnlyServer(t *testing.T) {
 	c.commit(t, id)
 	c.sql(t, c.adminDatabase, c.readOnly...)
 	defer c.sql(t, c.adminDatabase, c.readWrite...)
-	eventually(t, "checks fail", func() bool {
+	testkit.Await(t, "checks fail", func() bool {
 		_, withRow := c.call(t.Context(), id, "", "")
 		_, withoutRow := c.call(t.Context(), assent.NewID(), "", "")
 		return withRow != nil && withoutRow != nil

@@ -17,6 +17,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/cleanup"
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -28,7 +29,7 @@ func (s *server) installation(t *testing.T, database, dsn string) (c *checks, cl
 	unused := "http://" + porttest.Address(t)
 	settings := &agent.Settings{Service: "shop", Coordinator: unused, Database: s.settings(dsn)}
 	a, err := agent.Open(t.Context(), settings, unused, nil, slog.New(slog.NewTextHandler(t.Output(), nil)))
-	check(t, err)
+	testkit.NoError(t, err)
 	closeAgent = sync.OnceFunc(a.Close)
 	t.Cleanup(closeAgent)
 	identity := participant.RegistrationFor(a.Resource(), "").Identity
@@ -40,7 +41,7 @@ func (c *checks) ownScope() string { return localcommit.OwnScope(c.name, token, 
 func (c *checks) exec(t *testing.T, statement string) {
 	t.Helper()
 	_, err := c.db.ExecContext(t.Context(), statement)
-	check(t, err)
+	testkit.NoError(t, err)
 }
 
 func (c *checks) insertMark(t *testing.T, id, scope string) {
@@ -49,25 +50,25 @@ func (c *checks) insertMark(t *testing.T, id, scope string) {
 
 func (c *checks) marks(t *testing.T) (ids []string) {
 	rows, err := c.db.QueryContext(t.Context(), `SELECT txn FROM `+c.table+` WHERE committed ORDER BY txn`)
-	check(t, err)
+	testkit.NoError(t, err)
 	defer rows.Close()
 	for rows.Next() {
 		var id string
-		check(t, rows.Scan(&id))
+		testkit.NoError(t, rows.Scan(&id))
 		ids = append(ids, id)
 	}
-	check(t, rows.Err())
+	testkit.NoError(t, rows.Err())
 	return ids
 }
 
 func (c *checks) forget(t *testing.T, below string) {
 	_, err := c.call(t.Context(), assent.NewID(), below, "")
-	check(t, err)
+	testkit.NoError(t, err)
 }
 
 func (c *checks) awaitMarks(t *testing.T, want ...string) {
 	t.Helper()
-	eventually(t, fmt.Sprint("the marks are ", want), func() bool { return slices.Equal(c.marks(t), want) })
+	testkit.Await(t, fmt.Sprint("the marks are ", want), func() bool { return slices.Equal(c.marks(t), want) })
 }
 
 // A mark that is planted among the rows that say no survives unless those are read again.
@@ -139,7 +140,7 @@ func (s *system) failingCleanup(t *testing.T) {
 	c.insertMark(t, oldID(1), c.ownScope())
 	c.exec(t, `INSERT INTO receipt VALUES ('`+oldID(1)+`')`)
 	c.forget(t, oldID(2))
-	eventually(t, "the clean-up fails", func() bool { return cleanup.Of(c.agent).AgeMs > 0 })
+	testkit.Await(t, "the clean-up fails", func() bool { return cleanup.Of(c.agent).AgeMs > 0 })
 	listing := httptest.NewRecorder()
 	handler := participant.NewHandler("shop", c.agent, participant.Limits{}, nil)
 	handler.ServeHTTP(listing, httptest.NewRequest(http.MethodGet, "/in-doubt", nil))
@@ -149,5 +150,5 @@ func (s *system) failingCleanup(t *testing.T) {
 
 	c.exec(t, `DROP TABLE receipt`)
 	c.awaitMarks(t)
-	eventually(t, "the failure has ended", func() bool { return cleanup.Of(c.agent) == cleanup.Failure{} })
+	testkit.Await(t, "the failure has ended", func() bool { return cleanup.Of(c.agent) == cleanup.Failure{} })
 }

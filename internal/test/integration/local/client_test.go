@@ -16,6 +16,7 @@ import (
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/assenttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -27,7 +28,7 @@ func (s *system) commits(t *testing.T) {
 	submission.Completed = true
 	submission.Operations = append(submission.Operations, assent.Operation{Service: "mail", Action: "send", Payload: order})
 	got, err := s.Client.Commit(t.Context(), local, submission)
-	check(t, err)
+	testkit.NoError(t, err)
 	if got.State != "committed" || got.Replayed || fmt.Sprintf("%s", got.Branches[0].Results) != `["receipt"]` {
 		t.Errorf("result = %+v", got)
 	}
@@ -50,7 +51,7 @@ func (s *system) replay(t *testing.T) {
 		local, first := s.order(t)
 		submission.Operations = payment(first).Operations
 		_, err := s.Client.Commit(t.Context(), local, submission)
-		check(t, err)
+		testkit.NoError(t, err)
 		local, second := s.order(t)
 		_, err = s.Client.Commit(t.Context(), local, submission)
 		wantKind(t, err, "replayed")
@@ -65,7 +66,7 @@ func (s *system) replay(t *testing.T) {
 	submission.ID = assent.NewID()
 	slow.Exec = func(ctx context.Context, statement string) error {
 		_, err := s.Client.Commit(ctx, assent.Local("shop-db", tx), submission)
-		check(t, err)
+		testkit.NoError(t, err)
 		return mark(ctx, statement)
 	}
 	_, err := s.Client.Commit(t.Context(), slow, submission)
@@ -128,7 +129,7 @@ func (s *system) failedSteps(t *testing.T) {
 		"mark after the idle timeout": {func(l *assent.LocalTx, intact assent.LocalTx) {
 			l.IdleTimeout = 100 * time.Millisecond
 			l.Exec = func(ctx context.Context, mark string) error {
-				eventually(t, "the check has run", func() bool {
+				testkit.Await(t, "the check has run", func() bool {
 					got, err := s.Client.Get(ctx, strings.Split(mark, "'")[1])
 					return err == nil && got.Aborted()
 				})
@@ -171,7 +172,7 @@ func (s *system) clientWith(t *testing.T, after func(path string) error) *assent
 	transport := &interceptor{after: after}
 	t.Cleanup(transport.CloseIdleConnections)
 	client, err := assent.New(assent.Config{Endpoints: []string{s.URL}, HTTPClient: &http.Client{Transport: transport}})
-	check(t, err)
+	testkit.NoError(t, err)
 	t.Cleanup(client.Close)
 	return client
 }
@@ -211,7 +212,7 @@ func (s *system) lostResponses(t *testing.T) {
 func (s *system) hangingConfirm(t *testing.T) {
 	s.Service("stock").Answer(assenttest.Silent, participant.PhaseCommit)
 	var stock struct{ HTTP json.RawMessage }
-	check(t, json.Unmarshal([]byte(s.request(t, http.MethodGet, "/v1/services/stock")), &stock))
+	testkit.NoError(t, json.Unmarshal([]byte(s.request(t, http.MethodGet, "/v1/services/stock")), &stock))
 	const commutes = `{"http":%s,"operations":{"take":{"locks":[{"key":"book","mode":"commute"}]}}}`
 	if response := s.send(t, http.MethodPut, "/v1/services/stock", fmt.Sprintf(commutes, stock.HTTP)); !strings.Contains(response, `"mode":"commute"`) {
 		t.Fatal(response)
@@ -222,7 +223,7 @@ func (s *system) hangingConfirm(t *testing.T) {
 	local, order := s.order(t)
 	take := assent.Operation{Service: "stock", Payload: map[string]string{"op": "take"}}
 	got, err := s.Client.Commit(ctx, local, assent.Submission{Timeout: 10 * time.Minute, Operations: []assent.Operation{take}})
-	check(t, err)
+	testkit.NoError(t, err)
 	if got.State != "committing" {
 		t.Errorf("state = %s, want committing", got.State)
 	}
@@ -256,15 +257,15 @@ func (s *system) locks(t *testing.T) {
 			})
 		}()
 		id := <-reader
-		eventually(t, "the reader waits", func() bool {
+		testkit.Await(t, "the reader waits", func() bool {
 			got, err := s.Client.Get(ctx, id)
 			return err == nil && got.WaitsFor != nil
 		})
 		return commit(ctx)
 	}
 	_, err := s.Client.Commit(t.Context(), local, payment(order))
-	check(t, err)
-	check(t, <-read)
+	testkit.NoError(t, err)
+	testkit.NoError(t, <-read)
 }
 
 func (s *system) lostCommit(t *testing.T) {
@@ -272,13 +273,13 @@ func (s *system) lostCommit(t *testing.T) {
 	for range 2 {
 		local, order := s.order(t)
 		got, err := s.Client.Commit(t.Context(), local, payment(order))
-		check(t, err)
+		testkit.NoError(t, err)
 		ids = append(ids, got.ID)
 	}
 	s.sql(t, "shop", `DELETE FROM `+s.table+` WHERE txn = '`+ids[0]+`'`)
 	s.request(t, http.MethodPost, "/v1/services/shop-db:verify")
 	var list string
-	eventually(t, "the commit is listed", func() bool {
+	testkit.Await(t, "the commit is listed", func() bool {
 		list = s.request(t, http.MethodGet, "/v1/services/shop-db/lost-commits")
 		return strings.Contains(list, ids[0])
 	})
@@ -295,7 +296,7 @@ func (s *system) wrongAbort(t *testing.T) {
 	s.sql(t, "shop", `UPDATE `+s.table+` SET committed = TRUE WHERE txn = '`+got.ID+`'`) // as if the check had run in a copy
 	s.stopAgent()
 	s.stopAgent = s.startAgent(t, "shop-db")
-	eventually(t, "only that abort is a finding", func() bool {
+	testkit.Await(t, "only that abort is a finding", func() bool {
 		return strings.Contains(s.request(t, http.MethodGet, "/v1/findings"), "1 transaction aborted despite a local commit")
 	})
 	if list := s.request(t, http.MethodGet, "/v1/services/shop-db/lost-commits"); !strings.Contains(list, got.ID+`","state":"aborted"`) {
@@ -309,15 +310,15 @@ func (s *system) missingMarks(t *testing.T) {
 	s.stopAgent = s.startAgent(t, "shop-db")
 	local, order := s.order(t)
 	got, err := s.Client.Commit(t.Context(), local, payment(order))
-	check(t, err)
+	testkit.NoError(t, err)
 	s.stopAgent()
 	s.sql(t, "shop", s.uninstall...)
 	s.stopAgent = s.startAgentOf(t, "shop-db", s.settings(s.dsn(s.admin, "shop"))) // which could create the table
-	if !s.agentLog.has("MARKS_MISSING") {
+	if !s.agentLog.Contains("MARKS_MISSING") {
 		t.Error("the agent's log does not name the cause")
 	}
 	var list string
-	eventually(t, "the verification has ended", func() bool {
+	testkit.Await(t, "the verification has ended", func() bool {
 		s.request(t, http.MethodPost, "/v1/services/shop-db:verify") // an early one may still reach the stopped agent
 		list = s.request(t, http.MethodGet, "/v1/services/shop-db/lost-commits")
 		return strings.Contains(list, "MARKS_MISSING") || strings.Contains(list, got.ID)

@@ -20,6 +20,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
 	"github.com/assent-tx/assent/internal/test/support/proxytest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // with returns the checks of another agent of the same database, whose settings come from the function.
@@ -37,8 +38,8 @@ func (c *checks) concurrentChecks(t *testing.T) {
 		switch i % 8 {
 		case 0:
 			tx, _ := begin(t, c.db, sql.LevelDefault)
-			defer func() { check(t, tx.Rollback()) }()
-			check(t, c.mark(t, tx, id))
+			defer func() { testkit.NoError(t, tx.Rollback()) }()
+			testkit.NoError(t, c.mark(t, tx, id))
 			want[id] = localcommit.Open
 		case 1:
 			c.want(t, id, localcommit.RolledBack)
@@ -65,12 +66,12 @@ func (c *checks) behindPooler(t *testing.T, pg *pgtest.Cluster) {
 func (c *checks) shortStatementTimeout(t *testing.T) {
 	impatient := c.with(t, func(dsn string) agent.Opener { return c.settings(dsn + "&statement_timeout=95") })
 	tx, id := begin(t, c.db, sql.LevelDefault)
-	check(t, c.mark(t, tx, id))
-	eventually(t, "a check finds the mark open", func() bool { // on a busy machine, another statement may time out
+	testkit.NoError(t, c.mark(t, tx, id))
+	testkit.Await(t, "a check finds the mark open", func() bool { // on a busy machine, another statement may time out
 		result, _ := impatient.call(t.Context(), id, "", "")
 		return result == localcommit.Open
 	})
-	check(t, tx.Rollback())
+	testkit.NoError(t, tx.Rollback())
 }
 
 func (c *checks) withoutMultiStatements(t *testing.T) {
@@ -124,7 +125,7 @@ func (c *checks) usesTheKey(t *testing.T) {
 	c.sql(t, name, `CREATE TABLE orders (id text PRIMARY KEY)`)
 	scans := func(column string) int {
 		n, err := strconv.Atoi(c.sql(t, name, `SELECT `+column+` FROM pg_stat_user_tables WHERE relname = 'decision'`))
-		check(t, err)
+		testkit.NoError(t, err)
 		return n
 	}
 	t.Run("checks", func(t *testing.T) { // the sessions report their statistics when they end
@@ -135,7 +136,7 @@ func (c *checks) usesTheKey(t *testing.T) {
 			c.want(t, id, localcommit.Committed)
 		}
 	})
-	eventually(t, "the scans are counted", func() bool { return scans("seq_scan + idx_scan") >= checks })
+	testkit.Await(t, "the scans are counted", func() bool { return scans("seq_scan + idx_scan") >= checks })
 	if n := scans("idx_scan"); n < checks {
 		t.Errorf("only %d of %d checks used the key", n, checks)
 	}

@@ -9,13 +9,14 @@ import (
 
 	"github.com/assent-tx/assent/internal/agent/mysql"
 	"github.com/assent-tx/assent/internal/agent/postgres"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // unusableMarks follows each remedy of the finding.
 func (s *system) unusableMarks(t *testing.T) {
 	awaitFinding := func(when string, want bool) {
 		t.Helper()
-		eventually(t, when, func() bool {
+		testkit.Await(t, when, func() bool {
 			s.request(t, http.MethodPost, "/v1/services/shop-db:verify") // this probes the agent without the usual wait
 			findings := s.request(t, http.MethodGet, "/v1/findings")
 			return strings.Contains(findings, `"local_commits_off"`) == want && (!want || strings.Contains(findings, "MARKS_MISSING"))
@@ -28,7 +29,7 @@ func (s *system) unusableMarks(t *testing.T) {
 	}
 	s.stopAgent() // the previous test may have stopped it already
 	s.stopAgent = s.startAgent(t, "shop-db")
-	check(t, placeOrder())
+	testkit.NoError(t, placeOrder())
 	s.sql(t, "shop", s.hideMarks...)
 	awaitFinding("an idle agent reports that the marks have vanished", true)
 
@@ -51,5 +52,5 @@ func (s *system) unusableMarks(t *testing.T) {
 	s.stopAgent()
 	s.stopAgent = s.startAgent(t, "shop-db")
 	awaitFinding("the restored marks clear the finding", false)
-	check(t, placeOrder())
+	testkit.NoError(t, placeOrder())
 }

@@ -9,20 +9,21 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
 // session begins a transaction with the given statements, as drivers do in their different ways.
 func (s *system) session(t *testing.T, start string) assent.LocalTx {
 	conn, err := s.open(t, "app", "shop").Conn(t.Context())
-	check(t, err)
+	testkit.NoError(t, err)
 	t.Cleanup(func() { conn.Close() })
 	exec := func(ctx context.Context, statement string) error {
 		_, err := conn.ExecContext(ctx, statement)
 		return err
 	}
 	for statement := range strings.SplitSeq(start, ";") {
-		check(t, exec(t.Context(), statement))
+		testkit.NoError(t, exec(t.Context(), statement))
 	}
 	return assent.LocalTx{
 		Service: "shop-db", Exec: exec,
@@ -34,11 +35,11 @@ func (s *system) session(t *testing.T, start string) assent.LocalTx {
 // loseDeadlock inserts an order, and then makes its transaction the victim of a deadlock.
 func (s *system) loseDeadlock(t *testing.T, local assent.LocalTx, order string) {
 	ctx := t.Context()
-	check(t, local.Exec(ctx, insertOrder(order)))
+	testkit.NoError(t, local.Exec(ctx, insertOrder(order)))
 	rival, held := begin(t, s.db, sql.LevelDefault)
 	for range 20 { // the smaller transaction is the victim
 		_, err := rival.ExecContext(ctx, insertOrder(assent.NewID()))
-		check(t, err)
+		testkit.NoError(t, err)
 	}
 	inserted := make(chan error, 1)
 	go func() {
@@ -46,8 +47,8 @@ func (s *system) loseDeadlock(t *testing.T, local assent.LocalTx, order string) 
 		inserted <- err
 	}()
 	wantError(t, local.Exec(ctx, insertOrder(held)), "Deadlock")
-	check(t, <-inserted)
-	check(t, rival.Rollback())
+	testkit.NoError(t, <-inserted)
+	testkit.NoError(t, rival.Rollback())
 }
 
 const beginWithSavepoint = "SET autocommit = 0; SAVEPOINT assent_begun"
@@ -57,7 +58,7 @@ func (s *system) ignoredDeadlock(t *testing.T) {
 		t.Run(start, func(t *testing.T) {
 			local, order := s.session(t, start), assent.NewID()
 			s.loseDeadlock(t, local, order)
-			check(t, local.Exec(t.Context(), insertOrder(assent.NewID()))) // a later write must not hide the loss
+			testkit.NoError(t, local.Exec(t.Context(), insertOrder(assent.NewID()))) // a later write must not hide the loss
 			_, err := s.Client.Commit(t.Context(), local, payment(order))
 			wantError(t, err, "AS011")
 			s.want(t, order, 0, 0)
@@ -86,9 +87,9 @@ func (s *system) ignoredDeadlockInWork(t *testing.T) {
 
 func (s *system) repeatedCommit(t *testing.T) {
 	local, order := s.session(t, beginWithSavepoint), assent.NewID()
-	check(t, local.Exec(t.Context(), insertOrder(order)))
+	testkit.NoError(t, local.Exec(t.Context(), insertOrder(order)))
 	_, err := s.Client.Commit(t.Context(), local, payment(order))
-	check(t, err)
+	testkit.NoError(t, err)
 	_, err = s.Client.Commit(t.Context(), local, payment(order))
 	wantError(t, err, "SAVEPOINT assent_begun")
 	s.want(t, order, 1, 1)

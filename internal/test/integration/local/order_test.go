@@ -9,13 +9,14 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func (s *system) inheritedOrder(t *testing.T) {
 	s.Service("events").AfterCommit("publish")
 	var log strings.Builder
 	client, err := assent.New(assent.Config{Endpoints: []string{s.URL}, Logger: slog.New(slog.NewTextHandler(&log, nil))})
-	check(t, err)
+	testkit.NoError(t, err)
 	defer client.Close()
 	for _, c := range []struct {
 		orderKey           string
@@ -37,20 +38,20 @@ func (s *system) inheritedOrder(t *testing.T) {
 				}
 				if reservesFirst {
 					_, err := client.ReserveFirst(t.Context(), submission, work)
-					check(t, err)
+					testkit.NoError(t, err)
 					return
 				}
 				local, err := work.Begin(t.Context())
-				check(t, err)
+				testkit.NoError(t, err)
 				local.Service, local.IdleTimeout = work.Service, work.IdleTimeout
 				_, err = client.Commit(t.Context(), local, submission)
-				check(t, err)
+				testkit.NoError(t, err)
 			}
 			commit := func(ctx context.Context, local assent.LocalTx) error { return local.Commit(ctx) }
 			if c.continues {
 				// The first call dies after its mark. The second runs before the coordinator learns of that.
 				call(s.Client, func(ctx context.Context, local assent.LocalTx) error {
-					check(t, local.Rollback(ctx))
+					testkit.NoError(t, local.Rollback(ctx))
 					call(client, commit)
 					return errBroken
 				})

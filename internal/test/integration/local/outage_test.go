@@ -16,12 +16,13 @@ import (
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/assenttest"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
 func (s *system) failFastClient(t *testing.T) *assent.Client {
 	client, err := assent.New(assent.Config{Endpoints: []string{s.URL}, FailFast: true})
-	check(t, err)
+	testkit.NoError(t, err)
 	t.Cleanup(client.Close)
 	return client
 }
@@ -44,16 +45,16 @@ func (s *system) voterOutage(t *testing.T) {
 	wantKind(t, err, "aborted")
 	s.want(t, first, 0, 0)
 	for _, key := range []string{"first", ""} { // the former stays in use until the service responds
-		eventually(t, "an order is not a probe", func() bool {
+		testkit.Await(t, "an order is not a probe", func() bool {
 			_, err := place(cmp.Or(key, assent.NewID()), vote)
 			return isDown(err, "down")
 		})
 	}
 	_, err = place("message", assent.Operation{Service: "down", Action: "send", Payload: 1})
-	check(t, err)
+	testkit.NoError(t, err)
 
 	down.Answer(assenttest.Yes(nil), participant.PhasePrepare, participant.PhaseRollback)
-	eventually(t, "a probe finds the service", func() bool {
+	testkit.Await(t, "a probe finds the service", func() bool {
 		_, err := place(assent.NewID(), vote)
 		return err == nil
 	})
@@ -68,7 +69,7 @@ func (s *system) deciderOutage(t *testing.T) {
 	client := s.failFastClient(t)
 	s.startAgent(t, "stopped")()
 	var stored []string
-	eventually(t, "an order is rejected", func() bool {
+	testkit.Await(t, "an order is rejected", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		local, order := s.order(t)
@@ -98,10 +99,10 @@ func (s *system) starvedCheck(t *testing.T, pg *pgtest.Cluster) {
 	pooled.Service("bank")
 	pooled.startAgent(t, "pooled")
 	db, err := sql.Open("pgx", dsn+"&default_query_exec_mode=exec")
-	check(t, err)
+	testkit.NoError(t, err)
 	defer db.Close()
 	const warning, starved = "checks local commits through a pooler", "gets no server connection"
-	if pooled.agentLog.has(warning) || s.agentLog.has(warning) {
+	if pooled.agentLog.Contains(warning) || s.agentLog.Contains(warning) {
 		t.Error("an agent that checks nothing, or that connects directly, warns of a pooler")
 	}
 
@@ -115,36 +116,18 @@ func (s *system) starvedCheck(t *testing.T, pg *pgtest.Cluster) {
 			waiter, _ := begin(t, db, sql.LevelDefault)
 			waiters.Go(func() {
 				defer func() { _ = waiter.Rollback() }()
-				eventually(t, "the agent notices", func() bool { return pooled.agentLog.has(starved) })
+				testkit.Await(t, "the agent notices", func() bool { return pooled.agentLog.Contains(starved) })
 			})
 		}
 		return err
 	}
 	_, err = pooled.Client.Commit(t.Context(), local, payment(order))
 	waiters.Wait()
-	check(t, err)
-	eventually(t, "the finding appears", func() bool {
+	testkit.NoError(t, err)
+	testkit.Await(t, "the finding appears", func() bool {
 		return strings.Contains(pooled.request(t, http.MethodGet, "/v1/findings"), "check_starved")
 	})
-	if !pooled.agentLog.has(warning) {
+	if !pooled.agentLog.Contains(warning) {
 		t.Error("the agent has not warned of the pooler")
 	}
-}
-
-// lockedBuffer collects a log.
-type lockedBuffer struct {
-	mu   sync.Mutex
-	text strings.Builder
-}
-
-func (b *lockedBuffer) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.text.Write(p)
-}
-
-func (b *lockedBuffer) has(text string) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return strings.Contains(b.text.String(), text)
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/postgres"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func newClient() (*assent.Client, error) {
@@ -78,16 +79,16 @@ func placeOrderFirst(ctx context.Context, client *assent.Client, db *sql.DB, id 
 
 func (s *system) guideOrder(t *testing.T) {
 	guide, err := os.ReadFile("../../../../docs/guides/go-client.md")
-	check(t, err)
+	testkit.NoError(t, err)
 	source, err := os.ReadFile("postgres_test.go")
-	check(t, err)
+	testkit.NoError(t, err)
 	for _, block := range strings.Split(string(guide), "```go\n")[1:4] {
 		if example, _, _ := strings.Cut(block, "```"); !strings.Contains(string(source), example) {
 			t.Errorf("this example of the guide is not in this file:\n%s", example)
 		}
 	}
 	configured, err := newClient()
-	check(t, err)
+	testkit.NoError(t, err)
 	configured.Close()
 
 	s = s.withDeclaredBank(t, string(guide))
@@ -130,7 +131,7 @@ func (s *system) withDeclaredBank(t *testing.T, guide string) *system {
 	operations, _, _ = strings.Cut(operations, "```")
 	bank := &postgres.Settings{Connection: agent.Connection{DSN: s.dsn(s.admin, "guide_bank")}}
 	bank.Operations = filepath.Join(t.TempDir(), "bank.yaml")
-	check(t, os.WriteFile(bank.Operations, []byte(operations), 0o600))
+	testkit.NoError(t, os.WriteFile(bank.Operations, []byte(operations), 0o600))
 	s.sql(t, s.adminDatabase, `CREATE DATABASE guide_shop`, `CREATE DATABASE guide_bank`)
 	s.sql(t, "guide_shop", `CREATE TABLE orders (id text PRIMARY KEY)`)
 	s.sql(t, "guide_bank", `CREATE TABLE account (id int PRIMARY KEY, balance bigint NOT NULL)`, `INSERT INTO account VALUES (1, 100)`)
@@ -144,21 +145,21 @@ func (s *system) withDeclaredBank(t *testing.T, guide string) *system {
 func (s *system) nativePgx(t *testing.T) {
 	ctx, order := t.Context(), assent.NewID()
 	pool, err := pgxpool.New(ctx, s.dsn("app", "shop"))
-	check(t, err)
+	testkit.NoError(t, err)
 	defer pool.Close()
 	tx, err := pool.Begin(ctx)
-	check(t, err)
+	testkit.NoError(t, err)
 	defer func() { _ = tx.Rollback(ctx) }()
 	_, err = tx.Exec(ctx, insertOrder(order)+`; NOTIFY jobs`) // a prepared transaction cannot notify
-	check(t, err)
+	testkit.NoError(t, err)
 
 	nested, err := tx.Begin(ctx)
-	check(t, err)
+	testkit.NoError(t, err)
 	_, err = s.Client.Commit(ctx, assent.LocalPgx("shop-db", nested), payment(order))
 	wantError(t, err, "nested transaction")
 
 	_, err = s.Client.Commit(ctx, assent.LocalPgx("shop-db", tx), payment(order))
-	check(t, err)
+	testkit.NoError(t, err)
 	s.want(t, order, 1, 1)
 }
 
@@ -168,7 +169,7 @@ func (s *system) deferredConstraint(t *testing.T) {
 	for _, client := range []*assent.Client{s.failFastClient(t), s.Client} { // only the latter knows the dialect
 		for _, begin := range s.adapters(t) {
 			local, order := begin(), assent.NewID()
-			check(t, local.Exec(t.Context(), violateDeferred))
+			testkit.NoError(t, local.Exec(t.Context(), violateDeferred))
 			submission := payment(order)
 			submission.ID = assent.NewID()
 			_, err := client.Commit(t.Context(), local, submission)
@@ -184,14 +185,14 @@ func (s *system) unpreparedStatements(t *testing.T, pg *pgtest.Cluster) {
 	dsn := pg.Bouncer(t, "pool_mode = transaction", "default_pool_size = 1").DSN("shop")
 	for range 2 {
 		conn, err := pgx.Connect(t.Context(), dsn)
-		check(t, err)
+		testkit.NoError(t, err)
 		t.Cleanup(func() { _ = conn.Close(context.WithoutCancel(t.Context())) })
 		tx, err := conn.Begin(t.Context())
-		check(t, err)
+		testkit.NoError(t, err)
 		local, order := assent.LocalPgx("shop-db", tx), assent.NewID()
-		check(t, local.Exec(t.Context(), insertOrder(order)))
+		testkit.NoError(t, local.Exec(t.Context(), insertOrder(order)))
 		_, err = s.failFastClient(t).Commit(t.Context(), local, payment(order))
-		check(t, err)
+		testkit.NoError(t, err)
 		s.want(t, order, 1, 1)
 	}
 }
@@ -211,25 +212,25 @@ func (n narrowTx) Rollback(ctx context.Context) error { return n.local.Rollback(
 func (s *system) handWrittenAdapters(t *testing.T) {
 	local, order := s.order(t)
 	_, err := s.failFastClient(t).Commit(t.Context(), assent.LocalPgx("shop-db", narrowTx{local: local}), payment(order))
-	check(t, err)
+	testkit.NoError(t, err)
 	s.want(t, order, 1, 1)
 
 	local, order = s.order(t)
-	check(t, local.Exec(t.Context(), strings.ReplaceAll(violateDeferred, "seat", "late_seat")))
+	testkit.NoError(t, local.Exec(t.Context(), strings.ReplaceAll(violateDeferred, "seat", "late_seat")))
 	late := local
 	late.Query = nil
 	late.Commit = func(ctx context.Context) error {
 		return errors.Join(local.Exec(ctx, `DELETE FROM late_seat`), local.Commit(ctx))
 	}
 	_, err = s.Client.Commit(t.Context(), late, payment(order))
-	check(t, err)
+	testkit.NoError(t, err)
 	s.want(t, order, 1, 1)
 }
 
 func (s *system) rejectedCommit(t *testing.T) {
 	local, order := s.order(t)
 	local.Query = nil // as in a hand-written adapter
-	check(t, local.Exec(t.Context(), violateDeferred))
+	testkit.NoError(t, local.Exec(t.Context(), violateDeferred))
 	_, err := s.Client.Commit(t.Context(), local, payment(order))
 	wantKind(t, err, "aborted")
 	if cause, ok := errors.AsType[*pgconn.PgError](err); !ok || cause.Code != "23505" {
@@ -250,7 +251,7 @@ func (s *system) prepareVotesNo(t *testing.T) {
 
 func (s *system) wrongSearchPath(t *testing.T) {
 	local, order := s.order(t)
-	check(t, local.Exec(t.Context(), `SET LOCAL search_path = tenant`))
+	testkit.NoError(t, local.Exec(t.Context(), `SET LOCAL search_path = tenant`))
 	_, err := s.Client.Commit(t.Context(), local, payment(order))
 	wantError(t, err, "not on the search path")
 	s.want(t, order, 0, 0)

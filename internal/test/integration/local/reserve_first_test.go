@@ -19,6 +19,7 @@ import (
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/assenttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 type workFunc func(ctx context.Context, local assent.LocalTx, prepared *assent.Transaction) error
@@ -48,7 +49,7 @@ func (s *system) pools(t *testing.T) map[string]pool {
 		return map[string]pool{"sql": poolOf(s.db), "without autocommit": poolOf(manual)}
 	}
 	native, err := pgxpool.New(t.Context(), s.dsn("app", "shop")+"&pool_max_conns=1")
-	check(t, err)
+	testkit.NoError(t, err)
 	t.Cleanup(native.Close)
 	return map[string]pool{
 		"sql": poolOf(s.db),
@@ -108,7 +109,7 @@ func (s *system) reservesFirst(t *testing.T) {
 				results += fmt.Sprintf("%s", prepared.Branches[0].Results)
 				return nil
 			})))
-		check(t, err)
+		testkit.NoError(t, err)
 		if !got.Committed() || results != `["receipt"]` {
 			t.Errorf("result = %+v, and the function got %s", got, results)
 		}
@@ -119,10 +120,10 @@ func (s *system) reservesFirst(t *testing.T) {
 
 	if s.driver == "pgx" {
 		conn, err := pgx.Connect(t.Context(), s.dsn("app", "shop"))
-		check(t, err)
+		testkit.NoError(t, err)
 		defer conn.Close(t.Context())
 		tx, err := conn.Begin(t.Context())
-		check(t, err)
+		testkit.NoError(t, err)
 		_, err = s.Client.ReserveFirst(t.Context(), payment(assent.NewID()),
 			assent.WorkPgx("shop-db", tx, func(context.Context, pgx.Tx, *assent.Transaction) error { return nil }))
 		wantError(t, err, "inside an open transaction")
@@ -141,7 +142,7 @@ func (s *system) failedWork(t *testing.T) {
 				return nil
 			},
 			"has ended early": func(ctx context.Context, local assent.LocalTx, _ *assent.Transaction) error {
-				check(t, local.Rollback(ctx))
+				testkit.NoError(t, local.Rollback(ctx))
 				return nil
 			},
 		} {
@@ -193,19 +194,19 @@ func (s *system) connectionReturns(t *testing.T) {
 	})
 	order := assent.NewID()
 	_, err := client.ReserveFirst(t.Context(), payment(order), poolOf(s.db)(insertThen(order, nil)))
-	check(t, err)
+	testkit.NoError(t, err)
 	if inUse != 0 {
 		t.Errorf("%d connections were in use during the commit request", inUse)
 	}
 
 	held := make(heldChecks)
 	early, err := assent.New(assent.Config{Endpoints: []string{s.URL}, HTTPClient: &http.Client{Transport: held}, ReturnEarly: true})
-	check(t, err)
+	testkit.NoError(t, err)
 	order = assent.NewID()
 	got, err := early.ReserveFirst(t.Context(), payment(order), poolOf(s.db)(insertThen(order, nil)))
 	close(held)
 	early.Close()
-	check(t, err)
+	testkit.NoError(t, err)
 	if got.State != "committing" {
 		t.Errorf("result = %+v", got)
 	}
@@ -213,7 +214,7 @@ func (s *system) connectionReturns(t *testing.T) {
 }
 
 func (s *system) awaitAbort(ctx context.Context, t *testing.T, id string) {
-	eventually(t, "the check has run", func() bool {
+	testkit.Await(t, "the check has run", func() bool {
 		got, err := s.Client.Get(ctx, id)
 		return err == nil && got.Aborted()
 	})
@@ -221,7 +222,7 @@ func (s *system) awaitAbort(ctx context.Context, t *testing.T, id string) {
 
 // untilConnected repeats a call with a short idle timeout, which on a busy machine may end before the function starts.
 func untilConnected(t *testing.T, call func() error) (err error) {
-	eventually(t, "a call has its connection in time", func() bool {
+	testkit.Await(t, "a call has its connection in time", func() bool {
 		err = call()
 		return !strings.Contains(fmt.Sprint(err), "no connection")
 	})
@@ -245,17 +246,17 @@ func (s *system) lateWork(t *testing.T) {
 
 	// The submission's timeout ends the wait for a connection, although the idle timeout is longer.
 	taken, err := s.db.Conn(t.Context())
-	check(t, err)
+	testkit.NoError(t, err)
 	submission := payment(order)
 	submission.Timeout = time.Second
-	eventually(t, "a call has its mark in time", func() bool {
+	testkit.Await(t, "a call has its mark in time", func() bool {
 		_, err = s.Client.ReserveFirst(t.Context(), submission, poolOf(s.db)(insertThen(order, nil)))
 		return errors.Is(err, context.DeadlineExceeded)
 	})
 	wantKind(t, err, "aborted")
 	wantError(t, err, "NO_CONNECTION at shop-db")
 	wantError(t, err, "Config.ReserveFirstLimit, or move the call out of a transaction")
-	check(t, taken.Close())
+	testkit.NoError(t, taken.Close())
 	s.want(t, order, 0, 0)
 }
 
@@ -266,9 +267,9 @@ func (s *system) hungWork(t *testing.T) {
 		var handle assent.LocalTx
 		hung := work(insertThen(order, func(ctx context.Context, local assent.LocalTx, _ *assent.Transaction) error {
 			handle = local
-			eventually(t, "the function's context has ended", func() bool { return ctx.Err() != nil })
+			testkit.Await(t, "the function's context has ended", func() bool { return ctx.Err() != nil })
 			_, err := other.ExecContext(context.WithoutCancel(ctx), insertOrder(order)) // waits for the function's own row
-			check(t, err)
+			testkit.NoError(t, err)
 			return nil
 		}))
 		hung.IdleTimeout = 200 * time.Millisecond
@@ -283,7 +284,7 @@ func (s *system) hungWork(t *testing.T) {
 			t.Errorf("%s: the handle works after the call", name)
 		}
 		_, err := s.Client.ReserveFirst(t.Context(), payment(order), work(insertThen(order, nil)))
-		check(t, err)
+		testkit.NoError(t, err)
 		s.want(t, order, 1, 1)
 	}
 }
@@ -319,11 +320,11 @@ func (s *system) oppositeOrders(t *testing.T) {
 		if !strings.Contains(text, cause) && !strings.Contains(text, "no connection") && !stopped {
 			t.Errorf("error = %v, want one with %q", err, cause)
 		}
-		check(t, <-committed)
+		testkit.NoError(t, <-committed)
 		s.want(t, order, 1, 1)
 
 		_, err = s.Client.ReserveFirst(t.Context(), locking(loser), poolOf(db)(insertThen(loser, nil)))
-		check(t, err)
+		testkit.NoError(t, err)
 		s.want(t, loser, 1, 1) // the retry's payment, and none of the call that timed out
 	}
 }
@@ -339,7 +340,7 @@ func (s *system) statementsOfWork(t *testing.T) {
 			return exec(ctx, statement)
 		}
 	}))
-	check(t, err)
+	testkit.NoError(t, err)
 	if len(sent) != 2 || !strings.Contains(sent[1], "SET CONSTRAINTS") { // the trace, and the mark with its checks
 		t.Errorf("ReserveFirst sent %q", sent)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/assenttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // heldChecks delays the commit requests until it is closed.
@@ -32,11 +33,11 @@ func (s *system) retryAfterEarlyReturn(t *testing.T) {
 	for _, submission := range []assent.Submission{{IdempotencyKey: new("early/1")}, {ID: assent.NewID()}} {
 		held := make(heldChecks)
 		client, err := assent.New(assent.Config{Endpoints: []string{s.URL}, HTTPClient: &http.Client{Transport: held}, ReturnEarly: true})
-		check(t, err)
+		testkit.NoError(t, err)
 		local, first := s.order(t)
 		submission.Operations, submission.Timeout = payment(first).Operations, payment(first).Timeout
 		got, err := client.Commit(t.Context(), local, submission)
-		check(t, err)
+		testkit.NoError(t, err)
 		if got.State != "committing" || fmt.Sprintf("%s", got.Branches[0].Results) != `["receipt"]` {
 			t.Errorf("result = %+v", got)
 		}
@@ -82,14 +83,14 @@ func (s *system) statementsOfAnOrder(t *testing.T) {
 	}
 	local, order := counted()
 	_, err := s.Client.Commit(t.Context(), local, payment(order))
-	check(t, err)
+	testkit.NoError(t, err)
 	if len(sent) != 2 { // the constraints and the mark
 		t.Errorf("Commit sent %q", sent)
 	}
 	s.want(t, order, 1, 1)
 
 	local, order = counted()
-	check(t, s.Client.RunLocal(t.Context(), local, assent.Submission{}, func(ctx context.Context) error {
+	testkit.NoError(t, s.Client.RunLocal(t.Context(), local, assent.Submission{}, func(ctx context.Context) error {
 		return assent.Add(ctx, payment(order).Operations...)
 	}))
 	if len(sent) != 5 || !slices.Contains(sent, "SET CONSTRAINTS") { // two more for RunLocal, and one for Add

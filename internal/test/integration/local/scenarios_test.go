@@ -13,6 +13,7 @@ import (
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/assenttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // scenario has the fields of one block of a file that all SDKs share, which explains them.
@@ -20,7 +21,7 @@ type scenario map[string]string
 
 func readScenarios(t *testing.T, file string) (all []scenario) {
 	text, err := os.ReadFile("../../../../sdk/testdata/" + file)
-	check(t, err)
+	testkit.NoError(t, err)
 	for block := range strings.SplitSeq(string(text), "\n\n") {
 		s := scenario{"only": "all"}
 		for line := range strings.Lines(block) {
@@ -43,9 +44,9 @@ func (s scenario) selects(field, engine string) bool {
 // numbers returns those from the first bound to the last.
 func numbers(t *testing.T, bounds []string) (all []string) {
 	first, err := strconv.Atoi(bounds[0])
-	check(t, err)
+	testkit.NoError(t, err)
 	last, err := strconv.Atoi(bounds[len(bounds)-1])
-	check(t, err)
+	testkit.NoError(t, err)
 	for n := first; n <= last; n++ {
 		all = append(all, strconv.Itoa(n))
 	}
@@ -76,10 +77,10 @@ func runSteps(
 		switch words := strings.Fields(step); words[0] {
 		case "nest":
 			depth++
-			check(t, local.Exec(ctx, fmt.Sprint("SAVEPOINT nested_", depth)))
+			testkit.NoError(t, local.Exec(ctx, fmt.Sprint("SAVEPOINT nested_", depth)))
 		case "keep", "undo":
 			verb := map[string]string{"keep": "RELEASE", "undo": "ROLLBACK TO"}[words[0]]
-			check(t, local.Exec(ctx, fmt.Sprint(verb, " SAVEPOINT nested_", depth)))
+			testkit.NoError(t, local.Exec(ctx, fmt.Sprint(verb, " SAVEPOINT nested_", depth)))
 			depth--
 		case "add", "insert", "pay":
 			if err := rows(ctx, local, words[0], numbers(t, words[1:])); err != nil {
@@ -195,7 +196,7 @@ func (s *system) checkReserveFirstScenario(t *testing.T, scenario scenario, work
 		}
 		wantError(t, err, cause)
 	default:
-		check(t, err)
+		testkit.NoError(t, err)
 	}
 	s.want(t, order, 0, payments)
 	stored := strings.Fields(s.sql(t, "shop", `SELECT n FROM line ORDER BY n`))

@@ -29,6 +29,7 @@ import (
 	"github.com/assent-tx/assent/internal/test/support/mysqltest"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -105,10 +106,10 @@ func TestMySQLLocalCommits(t *testing.T) {
 	set := "SET GLOBAL rpl_semi_sync_master_"
 	if !my.MariaDB {
 		set = "SET GLOBAL rpl_semi_sync_source_"
-		check(t, my.SQL(t.Context(), "", `INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'`))
+		testkit.NoError(t, my.SQL(t.Context(), "", `INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'`))
 	}
 	noOperations := filepath.Join(t.TempDir(), "operations.yaml")
-	check(t, os.WriteFile(noOperations, []byte("operations: {}\n"), 0o600))
+	testkit.NoError(t, os.WriteFile(noOperations, []byte("operations: {}\n"), 0o600))
 	s := start(t, &server{
 		driver: "mysql", action: localcommit.MySQLCheck, table: "assent_v1_decision", query: my.Query, admin: "root",
 		dsn: func(user, database string) string { return user + "@tcp(" + my.Address + ")/" + database },
@@ -143,7 +144,7 @@ func TestMySQLLocalCommits(t *testing.T) {
 	t.Run("checks work with one statement in each request", s.checks.withoutMultiStatements)
 	t.Run("a sweep recreates the procedure", func(t *testing.T) {
 		s.sql(t, "checks", `DROP PROCEDURE assent_v1_mark`)
-		check(t, s.checks.sweep(t.Context()))
+		testkit.NoError(t, s.checks.sweep(t.Context()))
 		if !s.checks.commit(t, assent.NewID()) {
 			t.Error("the mark failed")
 		}
@@ -159,7 +160,7 @@ type system struct {
 	db        *sql.DB // a pool of one connection, so that a transaction that is left open blocks the next
 	stopAgent func()
 	checks    *checks
-	agentLog  lockedBuffer
+	agentLog  testkit.LogBuffer
 }
 
 func start(t *testing.T, on *server) *system {
@@ -226,13 +227,13 @@ func (s *system) run(t *testing.T) {
 func (s *server) sql(t *testing.T, database string, statements ...string) string {
 	t.Helper()
 	rows, err := s.query(t.Context(), database, statements...)
-	check(t, err)
+	testkit.NoError(t, err)
 	return strings.TrimSpace(rows)
 }
 
 func (s *server) open(t *testing.T, user, database string) *sql.DB {
 	db, err := sql.Open(s.driver, s.dsn(user, database))
-	check(t, err)
+	testkit.NoError(t, err)
 	t.Cleanup(func() { db.Close() })
 	return db
 }
@@ -242,7 +243,7 @@ func (s *server) openAgent(t *testing.T, service, database string) *agent.Agent 
 	unused := "http://" + porttest.Address(t)
 	settings := &agent.Settings{Service: service, Coordinator: unused, Database: s.settings(s.dsn(s.admin, database))}
 	a, err := agent.Open(t.Context(), settings, unused, nil, slog.New(slog.NewTextHandler(t.Output(), nil)))
-	check(t, err)
+	testkit.NoError(t, err)
 	return a
 }
 
@@ -259,15 +260,15 @@ func (s *system) startAgentOf(t *testing.T, service string, database agent.Opene
 		Registry: prometheus.NewRegistry(), Logger: slog.New(slog.NewTextHandler(io.MultiWriter(t.Output(), &s.agentLog), nil)),
 		Guard: func(h http.Handler, _ string) http.Handler { return h },
 	})
-	check(t, err)
+	testkit.NoError(t, err)
 	ended := make(chan error, 1)
 	go func() { ended <- a.Run(ctx) }()
 	stop = sync.OnceFunc(func() {
 		cancel()
-		check(t, <-ended)
+		testkit.NoError(t, <-ended)
 	})
 	t.Cleanup(stop)
-	eventually(t, "the agent has registered", func() bool {
+	testkit.Await(t, "the agent has registered", func() bool {
 		return strings.Contains(s.request(t, http.MethodGet, "/v1/services/"+service), `"identity"`)
 	})
 	return stop
@@ -278,16 +279,8 @@ func (s *system) request(t *testing.T, method, path string) string {
 }
 
 func (s *system) send(t *testing.T, method, path, content string) string {
-	r, err := http.NewRequestWithContext(t.Context(), method, s.URL+path, strings.NewReader(content))
-	check(t, err)
-	r.Header.Set("Content-Type", "application/json")
-	r.Close = true
-	response, err := http.DefaultClient.Do(r)
-	check(t, err)
-	defer response.Body.Close()
-	body, err := io.ReadAll(response.Body)
-	check(t, err)
-	return string(body)
+	_, body := testkit.Send(t.Context(), t, method, s.URL+path, content)
+	return body
 }
 
 func insertOrder(id string) string { return `INSERT INTO orders VALUES ('` + id + `')` }
@@ -297,9 +290,9 @@ func begin(t *testing.T, db *sql.DB, level sql.IsolationLevel) (tx *sql.Tx, orde
 	t.Helper()
 	order = assent.NewID()
 	tx, err := db.BeginTx(t.Context(), &sql.TxOptions{Isolation: level})
-	check(t, err)
+	testkit.NoError(t, err)
 	_, err = tx.ExecContext(t.Context(), insertOrder(order))
-	check(t, err)
+	testkit.NoError(t, err)
 	return tx, order
 }
 
@@ -324,11 +317,11 @@ func atShop(statement string) assent.Operation {
 func (s *system) want(t *testing.T, order string, rows, payments int) {
 	t.Helper()
 	var got [2]int
-	eventually(t, "the order has ended", func() bool {
+	testkit.Await(t, "the order has ended", func() bool {
 		prepared := func(b assenttest.Branch) bool { return b.Outcome == participant.OutcomePrepared }
 		return s.db.Stats().InUse == 0 && !slices.ContainsFunc(s.bank.Branches(), prepared)
 	})
-	check(t, s.db.QueryRowContext(t.Context(), `SELECT count(*) FROM orders WHERE id = '`+order+`'`).Scan(&got[0]))
+	testkit.NoError(t, s.db.QueryRowContext(t.Context(), `SELECT count(*) FROM orders WHERE id = '`+order+`'`).Scan(&got[0]))
 	for _, b := range s.bank.Branches() {
 		if b.Outcome == participant.OutcomeCommitted && strings.Contains(string(b.Payloads[0]), order) {
 			got[1]++
@@ -336,13 +329,6 @@ func (s *system) want(t *testing.T, order string, rows, payments int) {
 	}
 	if want := [2]int{rows, payments}; got != want {
 		t.Errorf("rows and payments = %v, want %v", got, want)
-	}
-}
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
 	}
 }
 
@@ -370,14 +356,5 @@ func wantKind(t *testing.T, err error, want string) {
 	}
 	if !slices.Equal(kinds, []string{want}) {
 		t.Errorf("result = %v (%v), want %s", kinds, err, want)
-	}
-}
-
-func eventually(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !holds(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("timed out waiting until " + what)
-		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 type roundTripper func(*http.Request) (*http.Response, error)
@@ -26,7 +27,7 @@ func (s *system) clientWith(t *testing.T, via func(r *http.Request, send roundTr
 	client, err := assent.New(assent.Config{Endpoints: []string{s.URL}, HTTPClient: &http.Client{
 		Transport: roundTripper(func(r *http.Request) (*http.Response, error) { return via(r, transport.RoundTrip) }),
 	}})
-	check(t, err)
+	testkit.NoError(t, err)
 	t.Cleanup(transport.CloseIdleConnections)
 	t.Cleanup(client.Close)
 	return client
@@ -70,11 +71,11 @@ func (s *system) abortWhen(t *testing.T, d assent.OwnDatabase, f work, blocked f
 			return tx.Own(ctx, d, f, assent.Exclusive(tx.ID())) // even with the caller's context
 		}, append(noTimeouts, assent.WithTries(1))...)
 	}()
-	eventually(t, "the function is blocked", blocked)
+	poller.Await(t, "the function is blocked", blocked)
 	_, err := s.Client.Rollback(ctx, <-ids)
-	check(t, err)
+	testkit.NoError(t, err)
 	err = <-ended
-	check(t, ctx.Err())
+	testkit.NoError(t, ctx.Err())
 	return wantAbort(t, err, assent.ReasonClientRollback)
 }
 
@@ -82,16 +83,16 @@ func (s *system) abortWhen(t *testing.T, d assent.OwnDatabase, f work, blocked f
 func (s *system) abortBehindPooler(t *testing.T) {
 	bouncer := s.server.Bouncer(t, "pool_mode = transaction", "default_pool_size = 1")
 	db, err := sql.Open("pgx", bouncer.DSN("shop")+"&default_query_exec_mode=exec")
-	check(t, err)
+	testkit.NoError(t, err)
 	defer db.Close()
 	db.SetMaxOpenConns(1)
 	const slow = `SELECT pg_sleep(3600)`
 	id := s.abortWhen(t, assent.OwnDatabase{Service: "shop-db", DB: db}, statements(insertOrder("pooled"), slow), func() (running bool) {
-		check(t, s.shop.DB.QueryRow(`SELECT count(*) > 0 FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND query = $1`, slow).Scan(&running))
+		testkit.NoError(t, s.shop.DB.QueryRow(`SELECT count(*) > 0 FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND query = $1`, slow).Scan(&running))
 		return running
 	})
 	_, err = db.ExecContext(t.Context(), `SELECT pg_sleep(0.1)`) // the cancellation does not hit the next statement
-	check(t, err)
+	testkit.NoError(t, err)
 	s.wantRows(t, id, "pooled", 0, 0)
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/assenttest"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 	sdksql "github.com/assent-tx/assent/sdk/sql"
 )
@@ -29,7 +30,7 @@ func TestShopStaysConsistentAcrossAgentRestarts(t *testing.T) {
 	s := &system{Coordinator: assenttest.Start(t), server: pgtest.Start(t, "max_prepared_transactions = 100")}
 	dsn := migrateShop(t, s.server, rows)
 	db, err := sql.Open("pgx", dsn)
-	check(t, err)
+	testkit.NoError(t, err)
 	t.Cleanup(func() { db.Close() })
 	db.SetMaxOpenConns(10)
 	db.SetMaxIdleConns(10)
@@ -63,7 +64,7 @@ func TestShopStaysConsistentAcrossAgentRestarts(t *testing.T) {
 	}
 	// The queries are paced by the orders. Each burst can fill the pool while it waits for one prepared row.
 	for step := range int64(buyers * ordersEach / 10) {
-		eventually(t, "more orders are placed", func() bool { return placed.Load() >= 10*step || t.Failed() })
+		poller.Await(t, "more orders are placed", func() bool { return placed.Load() >= 10*step || t.Failed() })
 		for range browsers {
 			running.Go(func() {
 				if _, err := db.ExecContext(ctx, `UPDATE `+[]string{"item", "wallet"}[step%2]+` SET views = views + 1 WHERE id = $1`, step%rows); err != nil {
@@ -80,10 +81,10 @@ func TestShopStaysConsistentAcrossAgentRestarts(t *testing.T) {
 	running.Wait()
 
 	value := func(query string) (text string) {
-		check(t, db.QueryRowContext(ctx, query).Scan(&text))
+		testkit.NoError(t, db.QueryRowContext(ctx, query).Scan(&text))
 		return text
 	}
-	eventually(t, "nothing is prepared", func() bool { return value(`SELECT count(*) FROM pg_prepared_xacts`) == "0" })
+	poller.Await(t, "nothing is prepared", func() bool { return value(`SELECT count(*) FROM pg_prepared_xacts`) == "0" })
 	for query, want := range map[string]int64{
 		`SELECT count(*) FROM purchase`: buyers * ordersEach,
 		`SELECT count(*) FROM item i WHERE sold <> (SELECT count(*) FROM purchase WHERE item = i.id)`:      0,
@@ -100,13 +101,13 @@ func TestShopStaysConsistentAcrossAgentRestarts(t *testing.T) {
 // migrateShop follows the migration guide, and returns the application's DSN.
 func migrateShop(t *testing.T, server *pgtest.Cluster, rows int) string {
 	guide, err := os.ReadFile("../../../../docs/guides/migrations.md")
-	check(t, err)
+	testkit.NoError(t, err)
 	separateSchema := regexp.MustCompile("CREATE SCHEMA assent\\b[^`]*").FindString(string(guide))
 	if separateSchema == "" {
 		t.Fatal("the guide creates no schema")
 	}
-	check(t, server.SQL(t.Context(), "postgres", "CREATE DATABASE shop", "CREATE ROLE app LOGIN"))
-	check(t, server.SQL(t.Context(), "shop", fmt.Sprintf(`
+	testkit.NoError(t, server.SQL(t.Context(), "postgres", "CREATE DATABASE shop", "CREATE ROLE app LOGIN"))
+	testkit.NoError(t, server.SQL(t.Context(), "shop", fmt.Sprintf(`
 		REVOKE CREATE ON SCHEMA public FROM PUBLIC;
 		CREATE TABLE item AS SELECT generate_series(0, %[1]d) AS id, 0 AS sold, 0 AS views;
 		CREATE TABLE wallet AS SELECT generate_series(0, %[1]d) AS id, 0 AS spent, 0 AS views;
@@ -126,7 +127,7 @@ func (s *system) startWallets(t *testing.T, db *sql.DB) {
 			},
 		}},
 	})
-	check(t, err)
+	testkit.NoError(t, err)
 	t.Cleanup(p.Close)
 	s.Register("wallets", p.Handler(), p.Registration)
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/assent-tx/assent"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // The functions in this file are those of the guide. The other tests run them.
@@ -74,7 +75,7 @@ func shopOnPool(pool *pgxpool.Pool) assent.OwnDatabase {
 // More orders than connections each query the pool inside their branch.
 func (s *system) pgxPool(t *testing.T) {
 	pool, err := pgxpool.New(t.Context(), s.server.DSN("shop")+"&pool_max_conns=4")
-	check(t, err)
+	testkit.NoError(t, err)
 	defer pool.Close()
 	shop := shopOnPool(pool)
 	defer shop.DB.Close()
@@ -97,13 +98,13 @@ func (s *system) pgxPool(t *testing.T) {
 
 func TestGuideShowsThisCode(t *testing.T) {
 	guide, err := os.ReadFile("../../../../docs/guides/own-branches.md")
-	check(t, err)
+	testkit.NoError(t, err)
 	source, err := os.ReadFile("guide_test.go")
-	check(t, err)
+	testkit.NoError(t, err)
 	gorm, err := os.ReadFile("../../../../examples/gorm/shop.go")
-	check(t, err)
+	testkit.NoError(t, err)
 	overGRPC, err := os.ReadFile("join_grpc_test.go")
-	check(t, err)
+	testkit.NoError(t, err)
 	blocks := strings.Split(string(guide), "```go\n")[1:]
 	if len(blocks) != 6 {
 		t.Fatalf("the guide has %d blocks of Go, want 6", len(blocks))

@@ -17,6 +17,7 @@ import (
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/test/support/grpctest"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // The first two functions are those of the guide.
@@ -41,7 +42,7 @@ func (s *system) joinOverGRPC(t *testing.T) {
 		return "{}", reserveItem(ctx, s.Client, s.stock, method) // the method's name serves as the item
 	})
 	conn, err := grpc.NewClient("passthrough:///"+l.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
-	check(t, err)
+	testkit.NoError(t, err)
 	defer conn.Close()
 	call := func(ctx context.Context, method string) error {
 		return conn.Invoke(ctx, grpctest.Service+method, &emptypb.Empty{}, &emptypb.Empty{})
@@ -51,11 +52,11 @@ func (s *system) joinOverGRPC(t *testing.T) {
 	id, err := s.run(t, func(ctx context.Context, tx *assent.Tx) error {
 		return errors.Join(call(withTransaction(ctx, tx), "Charge"), tx.Own(ctx, s.shop, statements(insertOrder("Charge"))))
 	})
-	check(t, err)
+	testkit.NoError(t, err)
 	s.wantRows(t, id, "Charge", 1, 1)
 
 	id, err = s.run(t, func(ctx context.Context, tx *assent.Tx) error {
-		check(t, call(withTransaction(ctx, tx), "Void"))
+		testkit.NoError(t, call(withTransaction(ctx, tx), "Void"))
 		return errors.New("the caller gives up")
 	})
 	wantError(t, err, "the caller gives up")

@@ -27,7 +27,7 @@ func TestMariaDBIsRejected(t *testing.T) {
 
 // firstResponse returns the result of an empty own branch, once the agent has registered.
 func (s *system) firstResponse(t *testing.T, d assent.OwnDatabase) (err error) {
-	eventually(t, "the agent has registered", func() bool {
+	poller.Await(t, "the agent has registered", func() bool {
 		_, err = s.run(t, func(ctx context.Context, tx *assent.Tx) error { return tx.Own(ctx, d, statements()) })
 		return err == nil || !strings.Contains(err.Error(), assent.ReasonUnknownService)
 	})

@@ -8,9 +8,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"io"
 	"net"
-	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -20,6 +18,7 @@ import (
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/assenttest"
 	"github.com/assent-tx/assent/internal/test/support/mysqltest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // mysqlSystem has one database. The agent and the application have separate accounts, with the guide's privileges.
@@ -39,12 +38,12 @@ func testMySQLOwnBranches(t *testing.T, joins bool) {
 		mysqltest.Start(t, mysqltest.Options{Binlog: true, Flags: []string{"--innodb-rollback-on-timeout"}}),
 		joins,
 	}
-	check(t, s.mysql.SQL(t.Context(), "", `CREATE DATABASE shop`, `CREATE TABLE shop.orders (id varchar(64) PRIMARY KEY)`, `CREATE USER agent, app`,
+	testkit.NoError(t, s.mysql.SQL(t.Context(), "", `CREATE DATABASE shop`, `CREATE TABLE shop.orders (id varchar(64) PRIMARY KEY)`, `CREATE USER agent, app`,
 		`GRANT SELECT, INSERT, UPDATE, DELETE, EXECUTE ON shop.* TO agent`,
 		`GRANT EXECUTE, SELECT ON shop.* TO app`, `GRANT INSERT, DROP ON shop.orders TO app`,
 		`GRANT CREATE ON shop.* TO agent`, `GRANT XA_RECOVER_ADMIN ON *.* TO agent`))
 	s.shop = s.open(t, func(c net.Conn) net.Conn { return c })
-	check(t, s.shop.Check(t.Context()))
+	testkit.NoError(t, s.shop.Check(t.Context()))
 	dsn := "mysql://agent@" + s.mysql.Address + "/shop"
 	stop := s.startAgent(t, s.shop, dsn)
 	wantError(t, s.firstResponse(t, s.shop), "CANNOT_OWN")
@@ -73,7 +72,7 @@ func (s *mysqlSystem) open(t *testing.T, wrap func(net.Conn) net.Conn) assent.Ow
 		return wrap(conn), err
 	}
 	connector, err := mysql.NewConnector(config)
-	check(t, err)
+	testkit.NoError(t, err)
 	db := sql.OpenDB(connector)
 	db.SetMaxOpenConns(1)
 	t.Cleanup(func() { db.Close() })
@@ -83,7 +82,7 @@ func (s *mysqlSystem) open(t *testing.T, wrap func(net.Conn) net.Conn) assent.Ow
 func (s *mysqlSystem) query(t *testing.T, statements ...string) string {
 	t.Helper()
 	rows, err := s.mysql.Query(t.Context(), "shop", statements...)
-	check(t, err)
+	testkit.NoError(t, err)
 	return strings.TrimSpace(rows)
 }
 
@@ -94,9 +93,9 @@ func (s *mysqlSystem) own(t *testing.T, d assent.OwnDatabase, f work) (string, e
 // wantOrders waits for a transaction to end, and counts the orders with a prefix.
 func (s *mysqlSystem) wantOrders(t *testing.T, id, prefix string, want int) {
 	t.Helper()
-	eventually(t, "the transaction has ended", func() bool {
+	poller.Await(t, "the transaction has ended", func() bool {
 		tx, err := s.Client.Get(t.Context(), id)
-		check(t, err)
+		testkit.NoError(t, err)
 		return tx.State == "committed" || tx.State == "aborted"
 	})
 	if got := s.query(t, `SELECT count(*) FROM orders WHERE id LIKE '`+prefix+`%'`); got != fmt.Sprint(want) {
@@ -110,16 +109,16 @@ func (s *mysqlSystem) wantOrders(t *testing.T, id, prefix string, want int) {
 // A commit and a rollback both return the same connection to the pool, with its own settings.
 func (s *mysqlSystem) session(t *testing.T) {
 	describe := func() (text string) {
-		check(t, s.shop.DB.QueryRow(`SELECT concat_ws(' ', connection_id(), @@wait_timeout, @@lock_wait_timeout, @@innodb_lock_wait_timeout)`).Scan(&text))
+		testkit.NoError(t, s.shop.DB.QueryRow(`SELECT concat_ws(' ', connection_id(), @@wait_timeout, @@lock_wait_timeout, @@innodb_lock_wait_timeout)`).Scan(&text))
 		return text
 	}
 	before := describe()
 	id, err := s.own(t, s.shop, func(ctx context.Context, local *sql.Tx) error {
 		s.query(t, insertOrder("session 1"))
-		check(t, local.QueryRow(`SELECT 1 FROM orders WHERE id = 'session 1'`).Scan(new(int))) // READ COMMITTED
+		testkit.NoError(t, local.QueryRow(`SELECT 1 FROM orders WHERE id = 'session 1'`).Scan(new(int))) // READ COMMITTED
 		return statements(insertOrder("session 2"))(ctx, local)
 	})
-	check(t, err)
+	testkit.NoError(t, err)
 	s.wantOrders(t, id, "session", 2)
 	id, err = s.own(t, s.shop, statements(insertOrder("session 3"), insertOrder("session 3")))
 	wantError(t, err, "Duplicate entry")
@@ -136,16 +135,16 @@ func (s *mysqlSystem) session(t *testing.T) {
 func (s *mysqlSystem) ignoreConflict(t *testing.T, deadlock bool) work {
 	return func(ctx context.Context, local *sql.Tx) error {
 		other, err := s.mysql.Open(t, "shop").Begin()
-		check(t, err)
-		defer func() { check(t, other.Rollback()) }()
+		testkit.NoError(t, err)
+		defer func() { testkit.NoError(t, other.Rollback()) }()
 		for i := range 20 { // the smaller transaction is the victim
-			check(t, statements(insertOrder(fmt.Sprint("held ", i)))(ctx, other))
+			testkit.NoError(t, statements(insertOrder(fmt.Sprint("held ", i)))(ctx, other))
 		}
 		if deadlock {
 			done := make(chan error, 1)
 			go func() { done <- statements(insertOrder("failed"))(ctx, other) }()
 			wantError(t, statements(insertOrder("held 0"))(ctx, local), "Deadlock")
-			check(t, <-done)
+			testkit.NoError(t, <-done)
 		} else {
 			wantError(t, statements(`SET innodb_lock_wait_timeout = 1`, insertOrder("held 0"))(ctx, local), "Lock wait timeout")
 		}
@@ -168,7 +167,7 @@ func (s *mysqlSystem) failedWork(t *testing.T) {
 	} {
 		id, err := s.run(t, func(ctx context.Context, tx *assent.Tx) error {
 			wantError(t, tx.Own(ctx, s.shop, func(ctx context.Context, local *sql.Tx) error {
-				check(t, statements(insertOrder("failed"))(ctx, local))
+				testkit.NoError(t, statements(insertOrder("failed"))(ctx, local))
 				return c.then(ctx, local)
 			}), c.cause)
 			return nil
@@ -176,7 +175,7 @@ func (s *mysqlSystem) failedWork(t *testing.T) {
 		wantError(t, err, "did not prepare its own branch")
 		s.wantOrders(t, id, "failed", 0)
 		_, err = s.shop.DB.Exec("COMMIT") // fails inside an XA transaction
-		check(t, err)
+		testkit.NoError(t, err)
 	}
 }
 
@@ -245,10 +244,10 @@ func (s *mysqlSystem) roundTrips(t *testing.T) {
 			return conn.Write(request)
 		}}
 	})
-	check(t, shop.Check(t.Context()))
+	testkit.NoError(t, shop.Check(t.Context()))
 	requests = 0
 	id, err := s.own(t, shop, statements(insertOrder("counted")))
-	check(t, err)
+	testkit.NoError(t, err)
 	want := 2 + 3 + 1 + 3 + 1 // BEGIN and the procedure, script.enter, the work, script.prepare, ROLLBACK
 	if s.joins {
 		want = 2 + 1 + 1 + 2 + 1
@@ -266,7 +265,7 @@ func (s *mysqlSystem) lateClient(t *testing.T) {
 			shop := s.open(t, func(conn net.Conn) net.Conn {
 				return hookedConn{conn, "XA START", func(request []byte) (int, error) {
 					_, err := s.Client.Rollback(ctx, tx.ID())
-					check(t, err)
+					testkit.NoError(t, err)
 					s.wantOrders(t, tx.ID(), "late", 0)
 					if tombstone := ` FROM assent_outcome WHERE txn = '` + tx.ID() + `'`; forgotten {
 						for shards := 1; shards <= 16; shards++ { // whichever count the coordinator has
@@ -287,18 +286,13 @@ func (s *mysqlSystem) lateClient(t *testing.T) {
 // The agent neither waits for the application's row nor kills its session, and ends what that prepares later.
 func (s *mysqlSystem) rollbackWhileOpen(t *testing.T) {
 	id, err := s.run(t, func(ctx context.Context, tx *assent.Tx) error {
-		check(t, tx.Own(ctx, s.shop, func(ctx context.Context, local *sql.Tx) error {
+		testkit.NoError(t, tx.Own(ctx, s.shop, func(ctx context.Context, local *sql.Tx) error {
 			const waits = `SHOW GLOBAL STATUS LIKE 'Innodb_row_lock_waits'`
 			before := s.query(t, waits)
 			_, err := s.Client.Rollback(ctx, tx.ID())
-			check(t, err)
-			eventually(t, "the agent reports the open transaction", func() bool {
-				resp, err := http.Get(s.URL + "/v1/transactions/" + tx.ID())
-				check(t, err)
-				defer resp.Body.Close()
-				body, err := io.ReadAll(resp.Body)
-				check(t, err)
-				return bytes.Contains(body, []byte("still open"))
+			testkit.NoError(t, err)
+			poller.Await(t, "the agent reports the open transaction", func() bool {
+				return strings.Contains(testkit.Get(t, s.URL+"/v1/transactions/"+tx.ID()), "still open")
 			})
 			if after := s.query(t, waits); after != before {
 				t.Errorf("lock waits = %s, want %s", after, before)
@@ -314,7 +308,7 @@ func (s *mysqlSystem) rollbackWhileOpen(t *testing.T) {
 func (s *mysqlSystem) hungClient(t *testing.T) {
 	err := s.unaware(t).Run(t.Context(), func(ctx context.Context, tx *assent.Tx) error {
 		return tx.Own(context.WithoutCancel(ctx), s.shop, func(ctx context.Context, local *sql.Tx) error {
-			check(t, statements(insertOrder("hung"))(ctx, local))
+			testkit.NoError(t, statements(insertOrder("hung"))(ctx, local))
 			s.wantOrders(t, tx.ID(), "hung", 0) // the server has to end the session first
 			return nil
 		})
@@ -327,14 +321,14 @@ func (s *mysqlSystem) hungClient(t *testing.T) {
 // The transaction ends although the row that its canceled statement waited for stays locked.
 func (s *mysqlSystem) canceledStatement(t *testing.T) {
 	other, err := s.mysql.Open(t, "shop").BeginTx(t.Context(), nil)
-	check(t, err)
-	check(t, statements(insertOrder("canceled"))(t.Context(), other))
+	testkit.NoError(t, err)
+	testkit.NoError(t, statements(insertOrder("canceled"))(t.Context(), other))
 	id, err := s.own(t, s.shop, func(ctx context.Context, local *sql.Tx) error {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		done := make(chan error, 1)
 		go func() { done <- statements(`SET innodb_lock_wait_timeout = 3600`, insertOrder("canceled"))(ctx, local) }()
-		eventually(t, "the statement runs", func() bool {
+		poller.Await(t, "the statement runs", func() bool {
 			return s.query(t, `SELECT count(*) FROM information_schema.processlist WHERE user = 'app' AND info LIKE '%canceled%'`) == "1"
 		})
 		cancel()
@@ -358,8 +352,8 @@ func (s *mysqlSystem) abortWithFullPool(t *testing.T) {
 		return s.query(t, `SELECT count(*) FROM information_schema.processlist WHERE user = 'app' AND info LIKE '%BENCHMARK%'`) == "1"
 	})
 	other := <-taken
-	check(t, other.PingContext(t.Context()))
-	check(t, other.Close())
+	testkit.NoError(t, other.PingContext(t.Context()))
+	testkit.NoError(t, other.Close())
 	s.wantOrders(t, id, "full", 0)
 }
 
@@ -368,7 +362,7 @@ func (s *mysqlSystem) lostXAPrepare(t *testing.T) {
 	shop := s.open(t, func(conn net.Conn) net.Conn {
 		return hookedConn{conn, "XA PREPARE", func(request []byte) (int, error) {
 			n, err := conn.Write(request)
-			check(t, err)
+			testkit.NoError(t, err)
 			_, err = conn.Read(make([]byte, 64))
 			return n, errors.Join(err, conn.Close())
 		}}

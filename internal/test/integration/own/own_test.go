@@ -35,6 +35,7 @@ import (
 	"github.com/assent-tx/assent/internal/agent/mysql"
 	"github.com/assent-tx/assent/internal/agent/postgres"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // stageVariable makes the test binary run as an application that dies at the given stage.
@@ -47,21 +48,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-func eventually(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(2 * time.Minute); !holds(); time.Sleep(50 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("timed out waiting until " + what)
-		}
-	}
-}
+var poller = testkit.Poller{Timeout: 2 * time.Minute, Interval: 50 * time.Millisecond}
 
 // system is a coordinator, and two databases with their agents.
 type system struct {
@@ -94,10 +81,10 @@ func TestOwnBranches(t *testing.T) {
 }
 
 func (s *system) startDatabase(t *testing.T, name, table string) assent.OwnDatabase {
-	check(t, s.server.SQL(t.Context(), "postgres", "CREATE DATABASE "+name))
-	check(t, s.server.SQL(t.Context(), name, table))
+	testkit.NoError(t, s.server.SQL(t.Context(), "postgres", "CREATE DATABASE "+name))
+	testkit.NoError(t, s.server.SQL(t.Context(), name, table))
 	db, err := sql.Open("pgx", s.server.DSN(name))
-	check(t, err)
+	testkit.NoError(t, err)
 	t.Cleanup(func() { db.Close() })
 	d := assent.OwnDatabase{Service: name + "-db", DB: db}
 	s.StartAgent(d.Service, s.server.DSN(name))
@@ -114,23 +101,23 @@ func (s *system) startAgent(t *testing.T, d assent.OwnDatabase, dsn string) (sto
 	a, err := agent.Start(ctx,
 		&agent.Settings{Service: d.Service, Listen: "127.0.0.1:0", Coordinator: s.URL, Database: database},
 		&agent.Process{Registry: prometheus.NewRegistry(), Logger: slog.New(slog.NewTextHandler(t.Output(), nil)), Guard: func(h http.Handler, _ string) http.Handler { return h }})
-	check(t, err)
+	testkit.NoError(t, err)
 	ended := make(chan error, 1)
 	go func() { ended <- a.Run(ctx) }()
 	stop = sync.OnceFunc(func() {
 		cancel()
-		check(t, <-ended)
+		testkit.NoError(t, <-ended)
 	})
 	t.Cleanup(stop)
 	return stop
 }
 
 func (s *system) awaitAgent(t *testing.T, d assent.OwnDatabase) {
-	eventually(t, "the agent accepts own branches", func() bool {
+	poller.Await(t, "the agent accepts own branches", func() bool {
 		err := s.Client.Run(t.Context(), func(ctx context.Context, tx *assent.Tx) error { return tx.Own(ctx, d, statements()) })
 		var rejected *assent.Error
 		if !errors.As(err, &rejected) || rejected.Reason != assent.ReasonUnknownService && rejected.Reason != "CANNOT_OWN" {
-			check(t, err)
+			testkit.NoError(t, err)
 		}
 		return err == nil
 	})
@@ -154,15 +141,15 @@ func insertOrder(id string) string { return `INSERT INTO orders VALUES ('` + id 
 // wantRows waits until the transaction has ended everywhere, and checks what it left in both databases.
 func (s *system) wantRows(t *testing.T, transaction, key string, orders, reservations int) {
 	t.Helper()
-	eventually(t, "the transaction has ended", func() bool {
+	poller.Await(t, "the transaction has ended", func() bool {
 		got, err := s.Client.Get(t.Context(), transaction)
-		check(t, err)
+		testkit.NoError(t, err)
 		return got.State == "committed" || got.State == "aborted"
 	})
 	var got [3]int
-	check(t, s.shop.DB.QueryRow(`SELECT count(*) FROM orders WHERE id = $1`, key).Scan(&got[0]))
-	check(t, s.stock.DB.QueryRow(`SELECT count(*) FROM reservations WHERE item = $1`, key).Scan(&got[1]))
-	check(t, s.shop.DB.QueryRow(`SELECT count(*) FROM pg_prepared_xacts WHERE strpos(gid, $1) > 0`, transaction).Scan(&got[2]))
+	testkit.NoError(t, s.shop.DB.QueryRow(`SELECT count(*) FROM orders WHERE id = $1`, key).Scan(&got[0]))
+	testkit.NoError(t, s.stock.DB.QueryRow(`SELECT count(*) FROM reservations WHERE item = $1`, key).Scan(&got[1]))
+	testkit.NoError(t, s.shop.DB.QueryRow(`SELECT count(*) FROM pg_prepared_xacts WHERE strpos(gid, $1) > 0`, transaction).Scan(&got[2]))
 	if want := [3]int{orders, reservations, 0}; got != want {
 		t.Fatalf("orders, reservations and prepared transactions: got %v, want %v", got, want)
 	}
@@ -186,7 +173,7 @@ func wantError(t *testing.T, err error, text string) {
 
 func (s *system) commitAndAbort(t *testing.T) {
 	bank := s.Service("bank")
-	check(t, placeOrder(t.Context(), s.Client, s.shop.DB, "paid", 30))
+	testkit.NoError(t, placeOrder(t.Context(), s.Client, s.shop.DB, "paid", 30))
 	s.wantRows(t, bank.Committed(1)[0].Transaction, "paid", 1, 0)
 
 	bank.Answer(assenttest.No("insufficient funds"))
@@ -210,7 +197,7 @@ func (s *system) failures(t *testing.T) {
 	} {
 		id, err := s.run(t, func(ctx context.Context, tx *assent.Tx) error {
 			wantError(t, tx.Own(ctx, s.shop, func(ctx context.Context, local *sql.Tx) error {
-				check(t, statements(insertOrder("failed"))(ctx, local))
+				testkit.NoError(t, statements(insertOrder("failed"))(ctx, local))
 				return then(ctx, local)
 			}), cause)
 			return tx.Own(ctx, s.stock, statements(`INSERT INTO reservations VALUES ('failed')`))
@@ -222,10 +209,10 @@ func (s *system) failures(t *testing.T) {
 
 func (s *system) misuse(t *testing.T) {
 	plain, err := sql.Open("pgx", s.server.DSN("postgres"))
-	check(t, err)
+	testkit.NoError(t, err)
 	defer plain.Close()
 	s.Service("plain")
-	check(t, s.shop.Check(t.Context()))
+	testkit.NoError(t, s.shop.Check(t.Context()))
 	notCalled := func(context.Context, *sql.Tx) error { return errors.New("the work was run") }
 	for cause, d := range map[string]assent.OwnDatabase{
 		"needs a Service and a DB":                {Service: "shop-db"},
@@ -240,11 +227,11 @@ func (s *system) misuse(t *testing.T) {
 	var ended *assent.Tx
 	_, err = s.run(t, func(ctx context.Context, tx *assent.Tx) error {
 		ended = tx
-		check(t, tx.Own(ctx, s.shop, statements()))
+		testkit.NoError(t, tx.Own(ctx, s.shop, statements()))
 		wantError(t, tx.Own(ctx, s.shop, notCalled), "OWN_BRANCH_EXISTS")
 		return nil
 	})
-	check(t, err)
+	testkit.NoError(t, err)
 	wantError(t, ended.Own(t.Context(), s.stock, notCalled), "ALREADY_DECIDED")
 }
 
@@ -253,9 +240,9 @@ func (s *system) abortDuringWork(t *testing.T) {
 	id, err := s.run(t, func(ctx context.Context, tx *assent.Tx) error {
 		return tx.Own(ctx, s.shop, func(ctx context.Context, local *sql.Tx) error {
 			_, err := s.Client.Rollback(ctx, tx.ID())
-			check(t, err)
-			eventually(t, "the agent's rollback is blocked", func() (blocked bool) {
-				check(t, s.shop.DB.QueryRow(`SELECT count(*) > 0 FROM pg_locks WHERE NOT granted`).Scan(&blocked))
+			testkit.NoError(t, err)
+			poller.Await(t, "the agent's rollback is blocked", func() (blocked bool) {
+				testkit.NoError(t, s.shop.DB.QueryRow(`SELECT count(*) > 0 FROM pg_locks WHERE NOT granted`).Scan(&blocked))
 				return blocked
 			})
 			return statements(insertOrder("late"))(ctx, local)
@@ -267,7 +254,7 @@ func (s *system) abortDuringWork(t *testing.T) {
 
 func (s *system) shopWith(t *testing.T, connect func(context.Context, *pgx.ConnConfig) error) assent.OwnDatabase {
 	config, err := pgx.ParseConfig(s.server.DSN("shop"))
-	check(t, err)
+	testkit.NoError(t, err)
 	db := stdlib.OpenDB(*config, stdlib.OptionBeforeConnect(connect))
 	t.Cleanup(func() { db.Close() })
 	return assent.OwnDatabase{Service: "shop-db", DB: db}
@@ -290,7 +277,7 @@ func (s *system) abortBeforeWork(t *testing.T) {
 		shop := s.shopWith(t, func(_ context.Context, config *pgx.ConnConfig) error {
 			config.Tracer = beforeBegin(func() {
 				_, err := s.Client.Rollback(ctx, tx.ID())
-				check(t, err)
+				testkit.NoError(t, err)
 				s.wantRows(t, tx.ID(), "", 0, 0)
 			})
 			return nil
@@ -354,7 +341,7 @@ func (s *system) join(t *testing.T) {
 		}
 		return tx.Own(ctx, s.shop, statements(insertOrder("book")))
 	})
-	check(t, err)
+	testkit.NoError(t, err)
 	s.wantRows(t, id, "book", 1, 1)
 
 	for _, second := range []string{"pen", "ink"} { // the same keys, and others
@@ -369,17 +356,17 @@ func (s *system) join(t *testing.T) {
 	}
 
 	lenient, err := assent.New(assent.Config{Endpoints: []string{s.URL}, LenientJoins: true})
-	check(t, err)
+	testkit.NoError(t, err)
 	defer lenient.Close()
 	id, err = s.run(t, func(_ context.Context, tx *assent.Tx) error {
 		join := func() error {
 			return lenient.Join(t.Context(), tx.Headers(), s.shop, statements(insertOrder("lenient")))
 		}
-		check(t, join())
+		testkit.NoError(t, join())
 		wantError(t, join(), assent.ErrAlreadyJoined.Error())
 		return nil
 	})
-	check(t, err)
+	testkit.NoError(t, err)
 	s.wantRows(t, id, "lenient", 1, 0)
 
 	// The caller ignores the service's failure.
@@ -397,16 +384,16 @@ func (s *system) retriedJoin(t *testing.T) {
 	id, err := s.run(t, func(ctx context.Context, tx *assent.Tx) error {
 		wantError(t, s.Client.Join(ctx, tx.Headers(), s.stock, statements(`SELECT 1/0`)), "division by zero")
 		_, err := s.Client.Enlist(ctx, tx.ID(), "own/stock-db/1", assent.StepOperation{Operation: assent.Operation{Service: "ledger", Payload: 7}})
-		check(t, err)
+		testkit.NoError(t, err)
 		var joined *assent.Tx
-		check(t, s.Client.Join(ctx, tx.Headers(), s.stock, func(ctx context.Context, local *sql.Tx) error {
+		testkit.NoError(t, s.Client.Join(ctx, tx.Headers(), s.stock, func(ctx context.Context, local *sql.Tx) error {
 			joined = assent.JoinedTx(ctx)
 			return errors.Join(joined.Defer(ctx, "ledger", 7), statements(`INSERT INTO reservations VALUES ('retried')`)(ctx, local))
 		}))
 		wantError(t, joined.Defer(ctx, "ledger", 8), "Join has returned")
 		return nil
 	})
-	check(t, err)
+	testkit.NoError(t, err)
 	s.wantRows(t, id, "retried", 0, 1)
 	if got := ledger.Committed(1); len(got) != 1 {
 		t.Errorf("the ledger committed %v, want one operation", got)
@@ -442,10 +429,10 @@ func (s *system) poolTimeouts(t *testing.T) {
 	shop := s.shopWith(t, func(context.Context, *pgx.ConnConfig) error { return nil })
 	shop.DB.SetMaxOpenConns(1)
 	held, err := shop.DB.Conn(t.Context())
-	check(t, err)
+	testkit.NoError(t, err)
 	defer held.Close()
 	client, err := assent.New(assent.Config{Endpoints: []string{s.URL}, PoolTimeouts: true})
-	check(t, err)
+	testkit.NoError(t, err)
 	defer client.Close()
 
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
@@ -487,7 +474,7 @@ func (s *system) holderConnects(t *testing.T) {
 	for _, branch := range []func(context.Context, *assent.Tx) error{own, join} {
 		var waiters sync.WaitGroup
 		_, err := s.run(t, func(ctx context.Context, tx *assent.Tx) error {
-			check(t, tx.Lock(ctx, key.Of(shop.Service)))
+			testkit.NoError(t, tx.Lock(ctx, key.Of(shop.Service)))
 			for range 2 {
 				waiters.Go(func() {
 					if _, err := s.run(t, own); err != nil {
@@ -495,11 +482,11 @@ func (s *system) holderConnects(t *testing.T) {
 					}
 				})
 			}
-			eventually(t, "a waiter has a connection", func() bool { return shop.DB.Stats().InUse == 1 })
+			poller.Await(t, "a waiter has a connection", func() bool { return shop.DB.Stats().InUse == 1 })
 			return branch(ctx, tx)
 		})
 		waiters.Wait()
-		check(t, err)
+		testkit.NoError(t, err)
 	}
 }
 
@@ -551,7 +538,7 @@ func (s *system) killed(t *testing.T, stage string) {
 		}
 		return nil, errors.New("not started yet")
 	})
-	check(t, app.Start())
+	testkit.NoError(t, app.Start())
 	process.Store(app.Process)
 	if err := app.Wait(); err == nil || err.Error() != "signal: killed" {
 		t.Fatalf("the application ended with %v: %s", err, &log)

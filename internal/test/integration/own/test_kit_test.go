@@ -6,11 +6,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"strings"
 	"testing"
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/assenttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // fatalRecorder records a fatal error instead of ending the test.
@@ -26,17 +26,15 @@ func (s *system) agentOfOneTest(t *testing.T) {
 	t.Run("first", func(t *testing.T) {
 		first := &system{Coordinator: assenttest.Start(t), server: s.server}
 		d := first.startDatabase(t, "used", `SELECT 1`)
-		resp, err := http.Post(first.URL+"/v1/transactions:begin", "application/json", strings.NewReader(`{"idle_timeout":"10m"}`))
-		check(t, err)
-		defer resp.Body.Close()
+		_, body := testkit.Send(t.Context(), t, http.MethodPost, first.URL+"/v1/transactions:begin", `{"idle_timeout":"10m"}`)
 		var open assent.Transaction
-		check(t, json.NewDecoder(resp.Body).Decode(&open))
-		check(t, first.Client.Join(t.Context(), http.Header{"Assent-Transaction": {open.ID}}, d, statements()))
+		testkit.NoError(t, json.Unmarshal([]byte(body), &open))
+		testkit.NoError(t, first.Client.Join(t.Context(), http.Header{"Assent-Transaction": {open.ID}}, d, statements()))
 	})
 	t.Run("second", func(t *testing.T) {
 		second := &fatalRecorder{TB: t}
 		assenttest.Start(second).StartAgent("used-db", s.server.DSN("used"))
 		wantError(t, second.err, "create a new database for each test")
 	})
-	check(t, s.server.SQL(t.Context(), "postgres", `DROP DATABASE used WITH (FORCE)`))
+	testkit.NoError(t, s.server.SQL(t.Context(), "postgres", `DROP DATABASE used WITH (FORCE)`))
 }

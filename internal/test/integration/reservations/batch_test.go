@@ -17,6 +17,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/batch"
 	"github.com/assent-tx/assent/internal/protocol/signature"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -42,7 +43,7 @@ func (in *instance) overHTTP() *batchSender {
 	s := &batchSender{t: in.t, keys: []signature.Key{bytes.Repeat([]byte{1}, 32)}}
 	trust := participant.Trust{Keys: []string{s.keys[0].Text()}}
 	binding, err := trust.Handler("bank", in.Resource, participant.Limits{CallTimeout: patience}, slog.New(slog.DiscardHandler))
-	must(in.t, err)
+	testkit.NoError(in.t, err)
 	server := porttest.NewServer(in.t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s.requests.Add(1)
 		binding.ServeHTTP(w, r)
@@ -61,7 +62,7 @@ func (s *batchSender) line(c *participant.Call) *batch.Call {
 		"cluster": c.Cluster, "transaction": c.Transaction, "branch": c.Branch, "service": c.Service, "phase": c.Phase, "term": c.Term,
 		"shard": 0, "shards": 1, "operations": operations, "count": c.Count, "digest": c.Digest, "identity": c.Identity,
 	})
-	must(s.t, err)
+	testkit.NoError(s.t, err)
 	line, header := &batch.Call{Path: string(c.Phase), Body: body}, http.Header{}
 	signature.Sign(header, s.keys, signature.Subject{Key: fmt.Sprintf("%s/%d/%s", c.Transaction, c.Branch, c.Phase)}, time.Now(), body)
 	for name := range header {
@@ -78,12 +79,12 @@ func (s *batchSender) stream(lines []*batch.Call, received func(i int, response 
 		body = line.Append(body)
 	}
 	r, err := http.NewRequestWithContext(s.t.Context(), http.MethodPost, s.url+"/batch", bytes.NewReader(body))
-	must(s.t, err)
+	testkit.NoError(s.t, err)
 	r.Header.Set("Content-Type", batch.ContentType)
 	r.Close = true
 	signature.Sign(r.Header, s.keys, signature.Subject{Key: batch.SignedAs}, time.Now(), body)
 	resp, err := http.DefaultClient.Do(r)
-	must(s.t, err)
+	testkit.NoError(s.t, err)
 	defer resp.Body.Close()
 	decoder := json.NewDecoder(resp.Body)
 	for range lines {
@@ -91,7 +92,7 @@ func (s *batchSender) stream(lines []*batch.Call, received func(i int, response 
 			ID, Status int
 			Body       json.RawMessage
 		}
-		must(s.t, decoder.Decode(&line))
+		testkit.NoError(s.t, decoder.Decode(&line))
 		received(line.ID-1, fmt.Sprintf("%d %s", line.Status, line.Body))
 	}
 }
@@ -195,16 +196,16 @@ func lockedRowDelaysNoBatchedCall(t *testing.T, d *database) {
 	in.rollBack(in.accepts(takes(1, 1)))
 	s := in.overHTTP()
 	holder, err := d.db.Begin()
-	must(t, err)
+	testkit.NoError(t, err)
 	defer func() { _ = holder.Rollback() }()
 	_, err = holder.Exec("UPDATE account SET held = held + 0 WHERE id = 1")
-	must(t, err)
+	testkit.NoError(t, err)
 	s.stream([]*batch.Call{s.line(prepare(takes(1, 5))), s.line(prepare(takes(2, 5)))}, func(i int, got string) {
 		if got != votesYes {
 			t.Errorf("call %d: %s", i, got)
 		}
 		if i == 1 { // the other call cannot respond before this
-			must(t, holder.Rollback())
+			testkit.NoError(t, holder.Rollback())
 		}
 	})
 	in.accepts(takes(1, 5)) // its key is no longer blocked

@@ -11,6 +11,7 @@ import (
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/postgres"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // The plans of a group's session must also use the keys of holds, facts and incidents, although those tables were empty.
@@ -22,9 +23,9 @@ func TestChangesReadNoWholeTableOnPostgres(t *testing.T) {
 	server := pgtest.Start(t, "autovacuum = off")
 	for _, form := range []string{"declared", "pasted"} {
 		t.Run(form, func(t *testing.T) {
-			must(t, server.SQL(t.Context(), "postgres", "CREATE DATABASE "+form))
+			testkit.NoError(t, server.SQL(t.Context(), "postgres", "CREATE DATABASE "+form))
 			db, err := sql.Open("pgx", server.DSN(form))
-			must(t, err)
+			testkit.NoError(t, err)
 			defer db.Close()
 			d := &database{t, "postgres", server.DSN(form), db}
 			d.withShop()

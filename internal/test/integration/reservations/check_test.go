@@ -13,6 +13,7 @@ import (
 	"github.com/assent-tx/assent/internal/agent/mysql"
 	"github.com/assent-tx/assent/internal/agent/postgres"
 	"github.com/assent-tx/assent/internal/config"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // expectReport checks a file as --check does. Each problem and then each warning must match its pattern.
@@ -20,9 +21,9 @@ func (d *database) expectReport(file string, want ...string) {
 	t := d.t
 	t.Helper()
 	settings, err := config.Databases{postgres.Kind(), mysql.Kind()}.Agent(d.kind, "--service=bank", "--dsn="+d.dsn, "--operations="+d.write(file))
-	must(t, err)
+	testkit.NoError(t, err)
 	report, err := settings.Database.(agent.OperationsChecker).CheckOperations(t.Context(), slog.New(slog.DiscardHandler))
-	must(t, err)
+	testkit.NoError(t, err)
 	var lines []string
 	for _, problem := range report.Problems {
 		if !strings.Contains(problem, "has no primary key") {

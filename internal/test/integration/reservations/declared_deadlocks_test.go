@@ -6,6 +6,8 @@ import (
 	"crypto/rand"
 	"strings"
 	"testing"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // oneRowUpdateNeverDeadlocks stops a phase between two statements on one row, and lets the application's UPDATE queue for that row.
@@ -63,17 +65,17 @@ operations:
 			phase = func() { second.commit(call) }
 		}
 		closed, err := d.db.Begin()
-		must(t, err)
+		testkit.NoError(t, err)
 		_, err = closed.Exec("SELECT 1 FROM gate FOR UPDATE")
-		must(t, err)
+		testkit.NoError(t, err)
 		ended, updated := make(chan struct{}), make(chan error, 1)
 		fallbacks := first.counter("group_fallbacks")
 		go func() { phase(); close(ended) }()
-		eventually(t, "the call runs alone", func() bool { return !c.inReserve || first.counter("group_fallbacks") > fallbacks })
+		poller.Await(t, "the call runs alone", func() bool { return !c.inReserve || first.counter("group_fallbacks") > fallbacks })
 		d.awaitStatement("gate_ SET")
 		go func() { _, err := d.db.Exec(c.update); updated <- err }()
 		d.awaitStatement("cents + 5")
-		must(t, closed.Commit())
+		testkit.NoError(t, closed.Commit())
 		if err := <-updated; err != nil {
 			t.Errorf("beside %s: %v", c.payloads, err)
 		}
@@ -97,10 +99,10 @@ operations:
 `)
 	payment := in.accepts(`{"op":"pay","id":1}`)
 	open, err := d.db.Begin()
-	must(t, err)
-	defer func() { must(t, open.Rollback()) }()
+	testkit.NoError(t, err)
+	defer func() { testkit.NoError(t, open.Rollback()) }()
 	_, err = open.Exec("INSERT INTO entry (wallet) VALUES (1)")
-	must(t, err)
+	testkit.NoError(t, err)
 	in.commits(`{"op":"assign","id":1}`)
 	in.commits(`{"op":"sell","id":2,"wallet":1,"payer":2}`)
 	in.commit(payment)

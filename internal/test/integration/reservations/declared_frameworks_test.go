@@ -6,11 +6,13 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func schemasOfFrameworks(t *testing.T, d *database) {
 	schema, err := os.ReadFile("testdata/frameworks." + d.kind + ".sql")
-	must(t, err)
+	testkit.NoError(t, err)
 	d.exec(strings.Split(strings.TrimSuffix(string(schema), ";\n"), ";\n")...)
 	const ticket = "0190a1b2c3d47e5f8a9b0c1d2e3f4a5b"
 	d.exec("INSERT INTO shop_wallet VALUES (1, 'ada', 100, 5, true, '2020-01-01')", "INSERT INTO shop_ticket VALUES ('"+ticket+"', NULL)",

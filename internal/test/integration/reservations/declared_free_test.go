@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 const cancellations = `
@@ -77,7 +79,7 @@ func freeStopsShort(t *testing.T, d *database) {
 	d.exec("DELETE FROM " + d.holdTable())
 	in.commits(onShelf("cancel", "a", 5))
 	d.expectShelf(0)
-	eventually(t, "three incidents are listed", func() bool { return len(in.listing().Incidents()) == 3 })
+	poller.Await(t, "three incidents are listed", func() bool { return len(in.listing().Incidents()) == 3 })
 	if got := in.listing().Incidents()[short.Transaction]; !strings.Contains(got, "freed less than its amount, because shelf.amount with name = a") {
 		t.Errorf("the incident is %q", got)
 	}
@@ -90,15 +92,15 @@ func freeSeesHoldsAfterItsLock(t *testing.T, d *database) {
 	in.commits(holdOnShelf("a", 3))
 	canceled := in.accepts(onShelf("cancel", "a", 6))
 	expiry, err := d.db.Begin()
-	must(t, err)
+	testkit.NoError(t, err)
 	for _, statement := range []string{"UPDATE shelf SET amount = amount - 3 WHERE kind = 1", "DELETE FROM " + d.holdTable()} {
 		_, err := expiry.Exec(statement)
-		must(t, err)
+		testkit.NoError(t, err)
 	}
 	committed := make(chan struct{})
 	go func() { in.commit(canceled); close(committed) }()
 	d.awaitStatement("shelf_ WHERE")
-	must(t, expiry.Commit())
+	testkit.NoError(t, expiry.Commit())
 	<-committed
 	d.expectShelf(0)
 	d.expect("SELECT count(*) FROM "+d.incidentTable(), "0")
@@ -109,5 +111,5 @@ func (d *database) awaitStatement(pattern string) {
 	d.t.Helper()
 	waiting := d.either("SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock' AND query",
 		"SELECT count(*) FROM information_schema.processlist WHERE db = DATABASE() AND id <> CONNECTION_ID() AND info")
-	eventually(d.t, "a statement waits", func() bool { return d.number(waiting+" LIKE '%"+pattern+"%'") > 0 })
+	poller.Await(d.t, "a statement waits", func() bool { return d.number(waiting+" LIKE '%"+pattern+"%'") > 0 })
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/declare"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -380,11 +381,11 @@ func (m *model) payloadOf(name string, values map[string]string) (payload string
 		declaration.Locks = append(declaration.Locks, wire.DeclaredLock{Key: l.Key, Mode: mode})
 	}
 	derive, err := declare.Deriver(declaration)
-	must(m.t, err)
+	testkit.NoError(m.t, err)
 	fields, err := declare.Fields([]byte(payload))
-	must(m.t, err)
+	testkit.NoError(m.t, err)
 	locks, err = derive(fields)
-	must(m.t, err)
+	testkit.NoError(m.t, err)
 	return payload, locks
 }
 
@@ -435,7 +436,7 @@ func (m *model) begin() {
 	}
 	tx.call = prepare(payloads...)
 	v, err := retried(m.t, tx.call, pick(m.Rand, m.agents[:]...).Prepare)
-	must(m.t, err)
+	testkit.NoError(m.t, err)
 	m.log("%s %s: %s %s", tx.call.Transaction, payloads, v.Vote, v.Reason)
 
 	// A branch is refused if its reserves fail, or may be if they would after its own gives.
@@ -531,15 +532,15 @@ func (m *model) exchangeKeys() {
 // load reads a row as an ORM does. save writes its numbers back with one more unit, unless the version has changed.
 func (m *model) load() (save func()) {
 	i, version := m.IntN(modelRows), 0
-	must(m.t, m.db.QueryRow(fmt.Sprintf("SELECT v FROM %s WHERE id = %d", m.table, i)).Scan(&version))
+	testkit.NoError(m.t, m.db.QueryRow(fmt.Sprintf("SELECT v FROM %s WHERE id = %d", m.table, i)).Scan(&version))
 	r := m.visible().rows[i]
 	r.numbers[0]++
 	return func() {
 		result, err := m.db.Exec(fmt.Sprintf("UPDATE %s SET quantity = %s, floor_ = %s, allocated = %s, is_open = %t, v = v + 1 WHERE id = %d AND v = %d",
 			m.table, m.quantity(r), m.number(r.numbers[1]), m.number(r.numbers[2]), r.open, i, version))
-		must(m.t, err)
+		testkit.NoError(m.t, err)
 		saved, err := result.RowsAffected()
-		must(m.t, err)
+		testkit.NoError(m.t, err)
 		m.log("row %d is saved at version %d: %d", i, version, saved)
 		m.outcomes[map[int64]string{0: "stale save", 1: "save"}[saved]]++
 		m.committed.rows[i].numbers[0] += int(saved)

@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -58,15 +58,6 @@ type listing interface {
 }
 
 func (in *instance) listing() listing { return in.Resource.(listing) }
-
-func eventually(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	for deadline, tick := time.Now().Add(patience), time.Tick(50*time.Millisecond); !holds(); <-tick {
-		if time.Now().After(deadline) {
-			t.Fatal("timed out: " + what)
-		}
-	}
-}
 
 func conditions(_ *testing.T, d *database) {
 	d.exec("CREATE TABLE coupon (id int PRIMARY KEY, n int NOT NULL, tenant int, status varchar(9), until_ timestamp NULL, since date)",
@@ -259,7 +250,7 @@ operations:
 	}
 	d.expect("SELECT count(*) FROM "+d.factTable(), "0")
 	d.exec("DELETE FROM " + d.incidentTable())
-	eventually(t, "the incidents are gone", func() bool { return len(in.listing().Incidents()) == 0 })
+	poller.Await(t, "the incidents are gone", func() bool { return len(in.listing().Incidents()) == 0 })
 
 	inOnePhase := prepare(book, issue)
 	inOnePhase.OnePhase = true
@@ -292,7 +283,7 @@ func roleWithoutFactsKeepsWorking(t *testing.T, d *database) {
 	}
 	admin.start(file).stop()
 	grant(d.factTable(), d.incidentTable())
-	eventually(t, "the notice is gone", func() bool { return len(in.listing().ExposedOperations()) == 0 })
+	poller.Await(t, "the notice is gone", func() bool { return len(in.listing().ExposedOperations()) == 0 })
 	in.rollBack(open)
 	in.commit(in.accepts(pay))
 	d.expect("SELECT cents FROM wallet", "70")
@@ -312,7 +303,7 @@ func secondLoginCancels(t *testing.T, d *database) {
 	paid, paidAgain := first.accepts(pay), first.accepts(pay)
 	d.expect("SELECT count(*) FROM "+d.factTable(), "2")
 	mayUseFacts := func(role string) (may bool) {
-		must(t, d.db.QueryRow("SELECT has_table_privilege($1, 'assent_change.fact', 'SELECT')", named(role)).Scan(&may))
+		testkit.NoError(t, d.db.QueryRow("SELECT has_table_privilege($1, 'assent_change.fact', 'SELECT')", named(role)).Scan(&may))
 		return may
 	}
 	if !mayUseFacts("#b") {
@@ -321,7 +312,7 @@ func secondLoginCancels(t *testing.T, d *database) {
 
 	d.exec(named("CREATE USER #later; CREATE USER #reader"),
 		named("GRANT SELECT ON ALL TABLES IN SCHEMA public TO #reader; GRANT ALL ON ALL TABLES IN SCHEMA public TO #later"))
-	eventually(t, "a later login has access to the facts", func() bool { return mayUseFacts("#later") })
+	poller.Await(t, "a later login has access to the facts", func() bool { return mayUseFacts("#later") })
 	if mayUseFacts("#reader") {
 		t.Error("a role that cannot record outcomes has access to the facts")
 	}

@@ -10,9 +10,9 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -119,7 +119,7 @@ func (d *database) addTrigger(name, event, table string) {
 func (d *database) check(file string) agent.OperationsReport {
 	d.t.Helper()
 	report, err := d.settings(file).Database.(agent.OperationsChecker).CheckOperations(d.t.Context(), slog.New(slog.DiscardHandler))
-	must(d.t, err)
+	testkit.NoError(d.t, err)
 	return report
 }
 
@@ -139,17 +139,16 @@ func (in *instance) accepts(payloads ...string) *participant.Call {
 // awaitVote repeats a branch until its vote and reason contain want. It rolls back each attempt.
 func (in *instance) awaitVote(payload, want string) {
 	in.t.Helper()
-	for deadline, tick := time.Now().Add(patience), time.Tick(50*time.Millisecond); ; <-tick {
+	poller.Eventually(in.t, func() error {
 		c := prepare(payload)
 		v, err := retried(in.t, c, in.Prepare)
-		must(in.t, err)
+		testkit.NoError(in.t, err)
 		in.rollBack(c)
-		if got := v.Vote + " " + v.Reason; strings.Contains(got, want) {
-			return
-		} else if time.Now().After(deadline) {
-			in.t.Fatalf("%s: vote = %q, want %q", payload, got, want)
+		if got := v.Vote + " " + v.Reason; !strings.Contains(got, want) {
+			return fmt.Errorf("%s: vote = %q, want %q", payload, got, want)
 		}
-	}
+		return nil
+	})
 }
 
 const declaredBank = `
@@ -197,7 +196,7 @@ func printedFormCanBePasted(t *testing.T, d *database) {
 	d.start(everyVerb).stop() // creates the agent's tables
 	report := d.check(everyVerb)
 	var schema string
-	must(t, d.db.QueryRow(d.either("SELECT current_schema()", "SELECT DATABASE()")).Scan(&schema))
+	testkit.NoError(t, d.db.QueryRow(d.either("SELECT current_schema()", "SELECT DATABASE()")).Scan(&schema))
 	if strings.Contains(report.Derived, d.quote(schema)) || strings.Contains(report.Derived, `"schema"`) {
 		t.Errorf("the printed form names %s, which the file does not:\n%s", schema, report.Derived)
 	}
@@ -439,14 +438,14 @@ func migrationsDisableOnlyWhatMisfits(t *testing.T, d *database) {
 func lockedTableDoesNotStopStart(t *testing.T, d *database) {
 	d.exec("CREATE TABLE tank (id int PRIMARY KEY, level int NOT NULL CHECK (level >= 0))", "INSERT INTO tank VALUES (1, 0)")
 	migration, err := d.db.Conn(t.Context())
-	must(t, err)
+	testkit.NoError(t, err)
 	defer migration.Close()
 	_, err = migration.ExecContext(t.Context(), d.either("BEGIN; LOCK tank", "LOCK TABLES tank WRITE"))
-	must(t, err)
+	testkit.NoError(t, err)
 	in := d.start(declaredBank+"  fill: {give: tank.level, by: id}\n", "--lock-timeout=1s")
 	in.commit(in.accepts(debit(1, 30)))
 	_, err = migration.ExecContext(t.Context(), d.either("COMMIT", "UNLOCK TABLES"))
-	must(t, err)
+	testkit.NoError(t, err)
 	in.commit(in.accepts(`{"op":"fill","id":1,"amount":5}`))
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -104,12 +105,12 @@ func otherFailuresStartNoRehearsals(t *testing.T, d *database) {
 
 	blocked := in.accepts(topUp(1))
 	other, err := d.db.Begin()
-	must(t, err)
+	testkit.NoError(t, err)
 	defer other.Rollback() //nolint:errcheck // it has normally ended
 	_, err = other.Exec("UPDATE account SET held = 1 WHERE id = 1")
-	must(t, err)
+	testkit.NoError(t, err)
 	in.cannotEnd(blocked, participant.PhaseCommit, "timeout")
-	must(t, other.Rollback())
+	testkit.NoError(t, other.Rollback())
 	in.commit(blocked)
 	d.expectNoRehearsal(in, "entry", topUp(1))
 

@@ -27,9 +27,11 @@ import (
 	"github.com/assent-tx/assent/internal/agent/postgres"
 	"github.com/assent-tx/assent/internal/config"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/test/support/metrictest"
 	"github.com/assent-tx/assent/internal/test/support/mysqltest"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -39,6 +41,8 @@ const (
 	cluster  = "c0ffee00c0ffee00c0ffee00c0ffee00"
 	patience = time.Minute
 )
+
+var poller = testkit.Poller{Timeout: patience, Interval: 50 * time.Millisecond}
 
 // bank has each placeholder once and in order, so that it can be rewritten for MySQL.
 const bank = `
@@ -89,9 +93,9 @@ func postgresServer(t *testing.T, pooled bool, settings ...string) server {
 	}
 	return func(t *testing.T) *database {
 		name := "d" + strings.ToLower(rand.Text())
-		must(t, c.SQL(t.Context(), "postgres", "CREATE DATABASE "+name))
+		testkit.NoError(t, c.SQL(t.Context(), "postgres", "CREATE DATABASE "+name))
 		db, err := sql.Open("pgx", c.DSN(name))
-		must(t, err)
+		testkit.NoError(t, err)
 		t.Cleanup(func() {
 			// PgBouncer would keep the sessions of every case, until the server has no room for more.
 			_, _ = db.Exec("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()")
@@ -103,17 +107,10 @@ func postgresServer(t *testing.T, pooled bool, settings ...string) server {
 
 func mysqlServer(t *testing.T) server {
 	s := mysqltest.Start(t, mysqltest.Options{})
-	must(t, s.SQL(t.Context(), "mysql", "CREATE USER app@'127.0.0.1'", "GRANT CREATE, SELECT, INSERT, UPDATE, DELETE, TRIGGER ON *.* TO app@'127.0.0.1'"))
+	testkit.NoError(t, s.SQL(t.Context(), "mysql", "CREATE USER app@'127.0.0.1'", "GRANT CREATE, SELECT, INSERT, UPDATE, DELETE, TRIGGER ON *.* TO app@'127.0.0.1'"))
 	return func(t *testing.T) *database {
 		name := s.Database(t)
 		return (&database{t, "mysql", strings.Replace(s.DSN(name), "root", "app", 1), s.Open(t, name)}).withAccounts()
-	}
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
 	}
 }
 
@@ -126,7 +123,7 @@ func (d *database) exec(statements ...string) {
 	d.t.Helper()
 	for _, statement := range statements {
 		_, err := d.db.Exec(statement)
-		must(d.t, err)
+		testkit.NoError(d.t, err)
 	}
 }
 
@@ -158,7 +155,7 @@ func (d *database) write(file string) string {
 		file = regexp.MustCompile(`\$\d`).ReplaceAllString(file, "?")
 	}
 	path := filepath.Join(d.t.TempDir(), "operations.yaml")
-	must(d.t, os.WriteFile(path, []byte(file), 0o600))
+	testkit.NoError(d.t, os.WriteFile(path, []byte(file), 0o600))
 	return path
 }
 
@@ -170,7 +167,7 @@ func (d *database) settings(file string, flags ...string) *agent.Settings {
 		defaults = append(defaults, "--operations="+d.write(file))
 	}
 	settings, err := config.Databases{postgres.Kind(), mysql.Kind()}.Agent(d.kind, append(defaults, flags...)...)
-	must(d.t, err)
+	testkit.NoError(d.t, err)
 	return settings
 }
 
@@ -191,7 +188,7 @@ func (d *database) startAdjusted(file string, adjust func(*agent.Settings), flag
 	adjust(settings)
 	registry := prometheus.NewRegistry()
 	a, err := agent.Open(t.Context(), settings, "http://agent.test", registry, slog.New(slog.DiscardHandler))
-	must(t, err)
+	testkit.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	running.Go(func() { _ = a.Run(ctx) })
@@ -267,15 +264,7 @@ func (in *instance) expectInDoubt(want int) {
 }
 
 func (in *instance) counter(name string) float64 {
-	families, err := in.registry.Gather()
-	must(in.t, err)
-	for _, family := range families {
-		if family.GetName() == "assent_agent_"+name+"_total" {
-			return family.GetMetric()[0].GetCounter().GetValue()
-		}
-	}
-	in.t.Fatalf("there is no counter %s", name)
-	return 0
+	return metrictest.Value(in.t, in.registry, "assent_agent_"+name+"_total")
 }
 
 func concurrently(n int, f func(i int)) {

@@ -9,10 +9,10 @@ import (
 	"hash/crc32"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/batch"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -47,11 +47,11 @@ func lockedKeysMakeGroupStartAgain(t *testing.T, d *database) {
 	in := d.start(bank)
 	in.rollBack(in.accepts(debit(1, 1)))
 	holder, err := d.db.Begin()
-	must(t, err)
+	testkit.NoError(t, err)
 	defer func() { _ = holder.Rollback() }()
 	_, err = holder.Exec(fmt.Sprintf(d.either("SELECT pg_advisory_xact_lock(1634954868, %d)",
 		"UPDATE assent_outcome SET term = 0 WHERE txn = 'reservation:lock' AND branch = %d"), crc32.ChecksumIEEE([]byte("account/1"))%4096))
-	must(t, err)
+	testkit.NoError(t, err)
 	s := in.overHTTP()
 	s.stream([]*batch.Call{s.line(prepare(debit(1, 5))), s.line(prepare(debit(2, 5)))}, func(i int, got string) {
 		if got != votesYes {
@@ -59,7 +59,7 @@ func lockedKeysMakeGroupStartAgain(t *testing.T, d *database) {
 		}
 		if i == 1 {
 			d.expectAccount(1, 100, 0)
-			must(t, holder.Rollback())
+			testkit.NoError(t, holder.Rollback())
 		}
 	})
 	d.expectAccount(1, 95, 5)
@@ -108,7 +108,7 @@ func TestGroupsKeepSnapshotsOfStandbyIntact(t *testing.T) {
 	t.Parallel()
 	primary := pgtest.Start(t, "wal_level = logical")
 	db, err := sql.Open("pgx", primary.DSN("postgres"))
-	must(t, err)
+	testkit.NoError(t, err)
 	t.Cleanup(func() { _ = db.Close() })
 	d := (&database{t, "postgres", primary.DSN("postgres"), db}).withAccounts()
 	d.exec("INSERT INTO account SELECT n, 100, 0 FROM generate_series(3, 98) n")
@@ -122,21 +122,20 @@ func TestGroupsKeepSnapshotsOfStandbyIntact(t *testing.T) {
 `)
 	s, standby := in.overHTTP(), primary.Standby(t)
 	long, err := db.Begin() // an overflow lasts until this has ended
-	must(t, err)
+	testkit.NoError(t, err)
 	defer func() { _ = long.Rollback() }()
 	_, err = long.Exec("SELECT pg_current_xact_id()")
-	must(t, err)
+	testkit.NoError(t, err)
 	expectIntact := func(after string) {
 		t.Helper()
 		var lsn string
-		must(t, db.QueryRow("SELECT pg_current_wal_flush_lsn()::text").Scan(&lsn))
-		for deadline, tick := time.Now().Add(patience), time.Tick(20*time.Millisecond); ; <-tick {
-			replayed, err := standby.Query(t.Context(), "postgres", "SELECT (pg_last_wal_replay_lsn() >= '"+lsn+"')::text")
-			if replayed == "true" {
-				break
-			} else if time.Now().After(deadline) {
-				t.Fatalf("the standby does not follow: %v", err)
-			}
+		testkit.NoError(t, db.QueryRow("SELECT pg_current_wal_flush_lsn()::text").Scan(&lsn))
+		var replayed string
+		if !testkit.Poll(func() bool {
+			replayed, err = standby.Query(t.Context(), "postgres", "SELECT (pg_last_wal_replay_lsn() >= '"+lsn+"')::text")
+			return replayed == "true"
+		}) {
+			t.Fatalf("the standby does not follow: %v", err)
 		}
 		const overflowed = "SELECT substring(pg_read_file('pg_snapshots/' || pg_export_snapshot()) FROM 'sof:(.)')"
 		if flag, err := standby.Query(t.Context(), "postgres", overflowed); err != nil || flag != "0" {

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -29,7 +30,7 @@ func (d *database) expectNoProblem(file string) {
 
 func (in *instance) awaitShortfall(want string) {
 	in.t.Helper()
-	eventually(in.t, "the incident is listed", func() bool {
+	poller.Await(in.t, "the incident is listed", func() bool {
 		return strings.Contains(in.Resource.(interface{ Incidents() map[string]string }).Incidents()["holds"], want)
 	})
 }
@@ -82,7 +83,7 @@ func holdsFollowRenamedColumn(t *testing.T, d *database) {
 	file := strings.NewReplacer("item.stock", "item.units", "{id: 1,", "{id: 3,").Replace(heldShop) // item 1 is sold out
 	d.expectProblem(file, "add renamed: {columns: {item.stock: NEW_NAME}}")
 	in = d.start(file)
-	eventually(t, "the unexpired holds are reported", func() bool { return strings.Contains(in.overdue(), "stranded 253 of the holds") })
+	poller.Await(t, "the unexpired holds are reported", func() bool { return strings.Contains(in.overdue(), "stranded 253 of the holds") })
 	in.commits(buy("hold", "cy", 2, 2)) // beside Cy's stranded hold
 	in.stop()
 
@@ -189,7 +190,7 @@ func holdsAreNotTakenForAnotherRows(_ *testing.T, d *database) {
 func holdsAreStrandedByAmbiguousKey(t *testing.T, d *database) {
 	in := d.withHeldStock()
 	d.replaceStockKey("code")
-	eventually(t, "the holds are reported", func() bool { return strings.Contains(in.overdue(), "stranded 2 of the holds") })
+	poller.Await(t, "the holds are reported", func() bool { return strings.Contains(in.overdue(), "stranded 2 of the holds") })
 	in.awaitVote(buyStock("keep", 1, 2), "insufficient")
 	d.expectProblem(heldStock, "no longer a unique key of stock: create a unique index")
 	d.exec("CREATE UNIQUE INDEX former ON stock (site, item)")
@@ -283,7 +284,7 @@ func holdsAreStrandedByReusedKeyName(t *testing.T, d *database) {
 	d.expectProblem(file, "stock has both id and sku")
 	d.start(file).vote(prepare(buy("keep", "ada", 1, 3)), "no .*is disabled.*stranded")
 	d.age("true")
-	eventually(t, "expiry has tried the hold", func() bool { return d.number("SELECT count(failure) FROM "+d.holdTable()) == 1 })
+	poller.Await(t, "expiry has tried the hold", func() bool { return d.number("SELECT count(failure) FROM "+d.holdTable()) == 1 })
 	d.expect("SELECT sum(units) FROM stock", "7")
 }
 
@@ -303,7 +304,7 @@ func strandedHoldsDisableWhatCouldHarmThem(t *testing.T, d *database) {
 	in.commits(`{"op":"book.hold","hold":"ada","id":1}`, buy("hold", "ada", 1, 4), `{"op":"stay.hold","hold":"ada","id":1,"guest":"Ada"}`)
 	d.exec("ALTER TABLE seat RENAME TO place")
 	after := strings.NewReplacer("seat.state", "place.state", "seat.sold", "place.sold").Replace(before)
-	replace := func(file string) { must(t, os.Rename(d.write(file), path)) }
+	replace := func(file string) { testkit.NoError(t, os.Rename(d.write(file), path)) }
 	const unbook, cancel = `{"op":"unbook","id":1}`, `{"op":"cancel","id":1,"amount":4}`
 	replace(after)
 	in.awaitVote(`{"op":"buy","id":1,"amount":1}`, "yes")
@@ -331,7 +332,7 @@ func holdsOfDeletedRowStayBehind(t *testing.T, d *database) {
 	d.exec("DELETE FROM stock WHERE id <> '7'")
 	in = d.start(file)
 	d.age("name = 'cart/" + similar + ".'")
-	eventually(t, "the row is missing", func() bool { return d.number("SELECT count(failure) FROM "+d.holdTable()) == 1 })
+	poller.Await(t, "the row is missing", func() bool { return d.number("SELECT count(failure) FROM "+d.holdTable()) == 1 })
 	in.stop()
 	d.exec("DELETE FROM "+d.holdTable()+" WHERE failure IS NOT NULL",
 		"ALTER TABLE stock "+d.either("ALTER id TYPE int USING id::int", "MODIFY id int"))
@@ -353,11 +354,11 @@ func holdsFollowOnlyClearFile(t *testing.T, d *database) {
 	d.expectProblem(fileWith("buy: "+onNew+", lend: "+onOld), "the file holds both")
 
 	moved := "SELECT count(*) FROM " + d.holdTable() + " WHERE target LIKE '%other'"
-	must(t, os.Rename(d.write(fileWith("buy: "+onNew+", lend: {take: stock.typo, by: id}")), path))
+	testkit.NoError(t, os.Rename(d.write(fileWith("buy: "+onNew+", lend: {take: stock.typo, by: id}")), path))
 	in.awaitGauge("operations_file_valid", 0)
 	d.expect(moved, "0")
-	must(t, os.Rename(d.write(fileWith("buy: "+onNew)), path))
-	eventually(t, "the hold has followed", func() bool { return d.number(moved) == 1 })
+	testkit.NoError(t, os.Rename(d.write(fileWith("buy: "+onNew)), path))
+	poller.Await(t, "the hold has followed", func() bool { return d.number(moved) == 1 })
 }
 
 // A locked hold keeps the move from ending. The old column stays, so an expiry could return holds to it.
@@ -371,10 +372,10 @@ func holdsMoveBesideOtherWork(t *testing.T, d *database) {
 	d.exec("UPDATE stock SET taken = sold")
 	d.age("name = 'di'")
 	locker, err := d.db.BeginTx(t.Context(), &sql.TxOptions{Isolation: sql.LevelReadCommitted})
-	must(t, err)
+	testkit.NoError(t, err)
 	defer locker.Rollback() //nolint:errcheck // for a test that fails earlier
 	_, err = locker.Exec("UPDATE " + d.holdTable() + " SET amount = amount WHERE name = 'ada'")
-	must(t, err)
+	testkit.NoError(t, err)
 
 	in = d.start(fmt.Sprintf(file, "taken") + "renamed: {columns: {stock.sold: taken}}")
 	in.commits(buy("hold", "new", 2, 1), `{"op":"buy","id":2,"amount":1}`)
@@ -383,10 +384,10 @@ func holdsMoveBesideOtherWork(t *testing.T, d *database) {
 	if v, err := in.Prepare(t.Context(), prepare(cancel)); !errors.Is(err, participant.ErrOverloaded) {
 		t.Fatalf("a free that cannot see Ada's hold got %+v, %v; want a retry", v, err)
 	}
-	eventually(t, "expiry has postponed Di's hold", func() bool {
+	poller.Await(t, "expiry has postponed Di's hold", func() bool {
 		return d.number("SELECT count(*) FROM "+d.holdTable()+" WHERE due_at > expires_at") == 1
 	})
-	must(t, locker.Rollback())
+	testkit.NoError(t, locker.Rollback())
 	in.commits(cancel)
 	d.awaitHolds(2)
 	d.expect("SELECT taken FROM stock WHERE id = 1", "1") // Ada's
@@ -414,7 +415,7 @@ func holdsOfDroppedTableHarmNoClaim(t *testing.T, d *database) {
 	d.exec("DROP TABLE bike")
 	in = d.start(heldShop)
 	in.commits(book("hold", "bo", "Bo"))
-	eventually(t, "the hold is reported", func() bool { return strings.Contains(in.overdue(), "stranded 1 of the holds") })
+	poller.Await(t, "the hold is reported", func() bool { return strings.Contains(in.overdue(), "stranded 1 of the holds") })
 }
 
 // Row 999 has the newest hold, and its key sorts last.
@@ -439,7 +440,7 @@ func holdsCanBeGivenCorrectedKey(t *testing.T, d *database) {
 	d.start("operations: {buy: {take: stock.units, by: id, hold: 1h}}").commits(`{"op":"buy.hold","hold":"ada","id":"MUG-1","amount":2}`)
 	d.exec("UPDATE stock SET id = 'MUG-2'")
 	d.age("true")
-	eventually(t, "the row is missing", func() bool { return d.number("SELECT count(failure) FROM "+d.holdTable()) == 1 })
+	poller.Await(t, "the row is missing", func() bool { return d.number("SELECT count(failure) FROM "+d.holdTable()) == 1 })
 	d.exec("UPDATE " + d.holdTable() + " SET row_key = " +
 		d.either(`'["MUG-2"]' WHERE row_key = '["MUG-1"]'`, "HEX('MUG-2') WHERE row_key = HEX('MUG-1')"))
 	d.awaitHolds(0)

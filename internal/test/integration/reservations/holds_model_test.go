@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -248,7 +249,7 @@ func (m *holdModel) begin(ops []heldOp) {
 	}
 	tx.call = prepare(payloads...)
 	v, err := retried(m.t, tx.call, pick(m.Rand, m.agents[:]...).Prepare)
-	must(m.t, err)
+	testkit.NoError(m.t, err)
 	m.log("%s %s: %s %s", tx.call.Transaction, payloads, v.Vote, v.Reason)
 	switch codes := m.refusals(ops); {
 	case v.Vote == "yes" && len(codes) == 0:
@@ -332,7 +333,7 @@ func (m *holdModel) awaitExpiry() {
 			delete(m.aged, key)
 		}
 	}
-	eventually(m.t, "the expired holds are gone", func() bool {
+	poller.Await(m.t, "the expired holds are gone", func() bool {
 		return m.database.number("SELECT count(*) FROM "+m.holdTable()+" WHERE used_by IS NULL AND due_at < "+m.past(0)) == 0
 	})
 }

@@ -13,6 +13,8 @@ import (
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/mysql"
 	"github.com/assent-tx/assent/internal/agent/postgres"
+	"github.com/assent-tx/assent/internal/test/support/metrictest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -104,7 +106,7 @@ func (in *instance) commits(payloads ...string) {
 func (d *database) number(query string) (n int) {
 	d.t.Helper()
 	var value sql.NullFloat64
-	must(d.t, d.db.QueryRow(query).Scan(&value))
+	testkit.NoError(d.t, d.db.QueryRow(query).Scan(&value))
 	return int(value.Float64)
 }
 
@@ -129,20 +131,14 @@ func (d *database) age(condition string) {
 
 func (d *database) awaitHolds(want int) {
 	d.t.Helper()
-	eventually(d.t, fmt.Sprint(want, " holds remain"), func() bool { return d.number("SELECT count(*) FROM "+d.holdTable()) == want })
+	poller.Await(d.t, fmt.Sprint(want, " holds remain"), func() bool { return d.number("SELECT count(*) FROM "+d.holdTable()) == want })
 }
 
 func (in *instance) awaitGauge(name string, want float64) {
 	in.t.Helper()
-	eventually(in.t, fmt.Sprint(name, " is ", want), func() bool {
-		families, err := in.registry.Gather()
-		must(in.t, err)
-		for _, family := range families {
-			if family.GetName() == "assent_agent_"+name {
-				return family.GetMetric()[0].GetGauge().GetValue() == want
-			}
-		}
-		return false
+	poller.Await(in.t, fmt.Sprint(name, " is ", want), func() bool {
+		got, found := testkit.LookupMetric(metrictest.Text(in.t, in.registry), "assent_agent_"+name)
+		return found && got == want
 	})
 }
 
@@ -331,7 +327,9 @@ func holdsAreNotLostWithTheirRow(t *testing.T, d *database) {
 		d.exec("CREATE FUNCTION skip() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'",
 			"CREATE TRIGGER frozen BEFORE UPDATE ON item FOR EACH ROW EXECUTE FUNCTION skip()")
 		d.age("true")
-		eventually(t, "the hold is reported or gone", func() bool { return d.number("SELECT count(*) - count(failure) FROM "+d.holdTable()) == 0 })
+		poller.Await(t, "the hold is reported or gone", func() bool {
+			return d.number("SELECT count(*) - count(failure) FROM "+d.holdTable()) == 0
+		})
 		d.exec("DROP TRIGGER frozen ON item")
 		d.awaitHolds(0)
 		d.expectStock(9, 0)
@@ -431,10 +429,10 @@ func holdsThatFailDelayNoOther(t *testing.T, d *database) {
 	in.commits(buy("hold", "a", 1, 1), buy("hold", "a", 2, 1), buy("hold", "a", 3, 1), buy("hold", "a", 4, 1), book("hold", "a", "Ada"))
 	d.exec("UPDATE item SET stock = 2147483647 WHERE id = 2", "DELETE FROM item WHERE id = 3", "ALTER TABLE seat RENAME TO moved")
 	locking, err := d.db.Begin()
-	must(t, err)
+	testkit.NoError(t, err)
 	defer locking.Rollback() //nolint:errcheck // it has ended, unless the test has failed
 	_, err = locking.Exec("UPDATE item SET v = v + 1 WHERE id = 4")
-	must(t, err)
+	testkit.NoError(t, err)
 	d.age("true")
 	d.awaitHolds(4)
 	d.expect("SELECT stock FROM item WHERE id = 1", "10")
@@ -442,7 +440,7 @@ func holdsThatFailDelayNoOther(t *testing.T, d *database) {
 	if got := in.overdue(); !strings.Contains(got, "item.stock has 1 overdue") || !strings.Contains(got, "no table seat") {
 		t.Errorf("the agent lists %s", got)
 	}
-	must(t, locking.Rollback())
+	testkit.NoError(t, locking.Rollback())
 	d.exec("UPDATE item SET stock = 9 WHERE id = 2", "ALTER TABLE moved RENAME TO seat")
 	d.awaitHolds(1)
 	d.expect("SELECT concat(sum(stock), ' ', (SELECT count(guest) FROM seat)) FROM item", "30 0")
@@ -460,14 +458,14 @@ func holdsWaitForMissingRow(t *testing.T, d *database) {
 	rowless := func() string {
 		return fmt.Sprint(in.Resource.(interface{ RowlessHolds() map[string]string }).RowlessHolds())
 	}
-	eventually(t, "the hold is listed", func() bool { return strings.Contains(rowless(), "item.stock has 1 expired: the row is missing") })
+	poller.Await(t, "the hold is listed", func() bool { return strings.Contains(rowless(), "item.stock has 1 expired: the row is missing") })
 	if got := in.overdue(); got != "map[]" {
 		t.Errorf("the agent lists %s as overdue", got)
 	}
 	d.exec("INSERT INTO item VALUES (1, 6, true, NULL, 0)", "UPDATE "+d.holdTable()+" SET due_at = "+d.past(1))
 	d.awaitHolds(0)
 	d.expectStock(10, 0)
-	eventually(t, "the hold is no longer listed", func() bool { return rowless() == "map[]" })
+	poller.Await(t, "the hold is no longer listed", func() bool { return rowless() == "map[]" })
 }
 
 func holdsReportShortCounter(t *testing.T, d *database) {
@@ -608,7 +606,7 @@ func holdsInPages(t *testing.T, d *database) {
 		}
 	})
 	d.expect("SELECT sum(stock) FROM item", fmt.Sprint(3000000+holds-sold[0]-sold[1]-sold[2]-sold[3]))
-	eventually(t, "the agents have counted each hold once", func() bool {
+	poller.Await(t, "the agents have counted each hold once", func() bool {
 		return agents[0].counter("holds_expired")+agents[1].counter("holds_expired") == holds
 	})
 }

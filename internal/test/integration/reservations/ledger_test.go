@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -95,10 +96,10 @@ func decisionsTakeKeyLocks(t *testing.T, d *database) {
 		d.exec(fmt.Sprintf("UPDATE assent_outcome SET operations = "+d.either("replace(encode(operations, 'escape'), 'locks', '%s')::bytea",
 			"replace(operations, 'locks', '%s')")+" WHERE txn = '%s'", test.record, c.Transaction))
 		holder, err := d.db.Begin()
-		must(t, err)
+		testkit.NoError(t, err)
 		_, err = holder.Exec(d.either("SELECT pg_advisory_xact_lock(1634954868, 3237)", // owner/ann
 			"UPDATE assent_outcome SET term = term + 0 WHERE txn = 'reservation:lock' AND branch = 3237"))
-		must(t, err)
+		testkit.NoError(t, err)
 		running, ended := context.WithCancel(t.Context())
 		go func() {
 			defer ended()
@@ -120,9 +121,9 @@ func lockedPayerDoesNotStopPayee(t *testing.T, d *database) {
 	in := d.start(bank)
 	for range 6 {
 		holder, err := d.db.Begin()
-		must(t, err)
+		testkit.NoError(t, err)
 		_, err = holder.Exec("UPDATE account SET held = held + 0 WHERE id = 1")
-		must(t, err)
+		testkit.NoError(t, err)
 		giveUp := time.AfterFunc(10*time.Second, func() { _ = holder.Rollback() })
 		before := in.counter("group_fallbacks")
 		var transfer sync.WaitGroup

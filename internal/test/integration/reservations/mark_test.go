@@ -8,12 +8,13 @@ import (
 
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestMarkOfReleaseIsReplacedWherePossible(t *testing.T) {
 	t.Parallel()
 	released, err := os.ReadFile("testdata/mark-0.7.0.sql")
-	must(t, err)
+	testkit.NoError(t, err)
 	d := openPostgres(t, pgtest.Start(t))
 	const isReleased = "SELECT (prosrc LIKE '%shard_bits%')::text FROM pg_proc WHERE proname = 'mark'"
 	d.exec(string(released), "CREATE ROLE stranger", "CREATE ROLE keeper",

@@ -11,6 +11,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/protocol/batch"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -127,7 +128,7 @@ func mergedKeysStayText(_ *testing.T, d *database) {
 	var calls []*participant.Call
 	for _, item := range items {
 		_, err := d.db.Exec("INSERT INTO stock VALUES (1, "+d.either("$1", "?")+", 10)", item)
-		must(d.t, err)
+		testkit.NoError(d.t, err)
 		calls = append(calls, repeated(2, fmt.Sprintf(`{"op":"weigh","site":1,"item":%q,"amount":1.25}`, item))...)
 	}
 	s := d.startWarm(bank+"  weigh: {take: stock.kilos, by: [site, item]}\n", `{"op":"weigh","site":1,"item":"NULL","amount":1}`)
@@ -157,7 +158,7 @@ func TestRefusalsAreNoErrorsInLogOfPostgres(t *testing.T) {
 
 func openPostgres(t *testing.T, server *pgtest.Cluster) *database {
 	db, err := sql.Open("pgx", server.DSN("postgres"))
-	must(t, err)
+	testkit.NoError(t, err)
 	t.Cleanup(func() { _ = db.Close() })
 	return (&database{t, "postgres", server.DSN("postgres"), db}).withAccounts()
 }

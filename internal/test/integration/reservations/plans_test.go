@@ -7,15 +7,16 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // A group's session keeps its plans, including those that it made while the table was empty.
 func TestGroupsReadNoWholeTableOnPostgres(t *testing.T) {
 	const rows = 5000
 	server := pgtest.Start(t, "autovacuum = off")
-	must(t, server.SQL(t.Context(), "postgres", "CREATE DATABASE bank"))
+	testkit.NoError(t, server.SQL(t.Context(), "postgres", "CREATE DATABASE bank"))
 	db, err := sql.Open("pgx", server.DSN("bank"))
-	must(t, err)
+	testkit.NoError(t, err)
 	defer db.Close()
 	d := (&database{t, "postgres", server.DSN("bank"), db}).withAccounts()
 	in := d.start(bank, "--sweep-interval=1h")

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -35,13 +36,13 @@ operations:
 func TestSettingsOfPoolerSurvive(t *testing.T) {
 	t.Parallel()
 	c := pgtest.Start(t)
-	must(t, c.SQL(t.Context(), "postgres", "CREATE ROLE clerk", "CREATE DATABASE shop OWNER clerk"))
+	testkit.NoError(t, c.SQL(t.Context(), "postgres", "CREATE ROLE clerk", "CREATE DATABASE shop OWNER clerk"))
 	const configure = "SET search_path = sales; SET work_mem = 7777; SET lock_timeout = 4321; " +
 		"SET app.tenant = acme; SET app.region = north; SET ROLE clerk"
 	pooler := c.Bouncer(t, "pool_mode = transaction", "default_pool_size = 1",
 		"[databases]", fmt.Sprintf("shop = host=127.0.0.1 port=%d user=postgres connect_query='%s'", c.Port, configure))
 	db, err := sql.Open("pgx", pooler.DSN("shop")+"&default_query_exec_mode=exec")
-	must(t, err)
+	testkit.NoError(t, err)
 	t.Cleanup(func() { _ = db.Close() })
 	d := &database{t, "postgres", pooler.DSN("shop"), db}
 	d.exec("CREATE SCHEMA sales")

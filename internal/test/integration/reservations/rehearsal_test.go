@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/protocol/outcome"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 var rehearsalCases = cases{
@@ -32,14 +33,14 @@ func rehearsalThatMeetsALockDoesNotRefuse(t *testing.T, d *database) {
 	d.exec("CREATE TABLE note (id int PRIMARY KEY, memo varchar(4))", "INSERT INTO note VALUES (1, '')")
 	in := d.start(file, "--lock-timeout=1s")
 	other, err := d.db.Begin()
-	must(t, err)
+	testkit.NoError(t, err)
 	defer other.Rollback() //nolint:errcheck // it has normally ended
 	_, err = other.Exec("UPDATE note SET memo = 'x'")
-	must(t, err)
+	testkit.NoError(t, err)
 	c := in.vote(prepare(debit(1, 30), fits), "yes")
 	d.expectAccount(1, 70, 30)
 	in.vote(prepare(fits, fits), "no .*(?i:lock)") // operations that share a key must pass
-	must(t, other.Rollback())
+	testkit.NoError(t, other.Rollback())
 	in.commit(c)
 	d.expect("SELECT memo FROM note", "rent")
 	in.vote(prepare(tooLong), "no")

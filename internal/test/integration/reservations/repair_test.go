@@ -12,6 +12,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/outcome"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/sdk/agentlink"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -131,7 +132,7 @@ func retryNeedsSameReserve(t *testing.T, d *database) {
 	d.expectAccount(1, 70, 0)
 
 	var record string // 0.5.0 stores no hash
-	must(t, d.db.QueryRow(`SELECT operations FROM assent_outcome WHERE state = 'prepared'`).Scan(&record))
+	testkit.NoError(t, d.db.QueryRow(`SELECT operations FROM assent_outcome WHERE state = 'prepared'`).Scan(&record))
 	record = regexp.MustCompile(`,"reserve":"\w+"`).ReplaceAllString(record, "")
 	d.exec(`UPDATE assent_outcome SET operations = '` + record + `' WHERE state = 'prepared'`)
 	d.start(strings.Replace(bank, "held < 500", "held < 600", 1)).expectRepair(second, retry, outcome.Retried)

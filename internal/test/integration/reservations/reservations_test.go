@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 	"github.com/assent-tx/assent/rm/rmtest"
 )
@@ -80,7 +81,7 @@ func TestReservationSuiteBehindPgBouncer(t *testing.T) {
 func TestReservationSuiteOnMySQL(t *testing.T) {
 	s := mysqlServer(t)
 	var hasSequences bool
-	must(t, s(t).db.QueryRow("SELECT version() LIKE '%MariaDB%'").Scan(&hasSequences))
+	testkit.NoError(t, s(t).db.QueryRow("SELECT version() LIKE '%MariaDB%'").Scan(&hasSequences))
 	more := cases{
 		"a slow table lookup blocks no call": slowTableLookupBlocksNoCall,
 		"a group inspects its session":       groupInspectsItsSession,
@@ -213,7 +214,7 @@ func branchEndsUnderItsOwnFile(t *testing.T, d *database) {
 	in = d.start(strings.NewReplacer("held - ", "held - 7 * ", "debit:", "renamed:").Replace(bank))
 	in.expectInDoubt(2)
 	in.commit(in.vote(first, "yes"))
-	must(t, d.start("").agent.Finish(t.Context(), participant.InDoubt{Cluster: cluster, Transaction: second.Transaction, Branch: 1}, participant.PhaseRollback))
+	testkit.NoError(t, d.start("").agent.Finish(t.Context(), participant.InDoubt{Cluster: cluster, Transaction: second.Transaction, Branch: 1}, participant.PhaseRollback))
 	in.expectInDoubt(0)
 	d.expectAccount(1, 90, 0)
 	d.expect("SELECT count(*) FROM assent_outcome WHERE txn LIKE 'op:%'", "2")
@@ -229,9 +230,9 @@ func lockedRowDelaysOnlyItsKey(t *testing.T, d *database) {
 		}
 	}
 	holder, err := d.db.Begin()
-	must(t, err)
+	testkit.NoError(t, err)
 	_, err = holder.Exec("UPDATE account SET held = held + 0 WHERE id = 1")
-	must(t, err)
+	testkit.NoError(t, err)
 	concurrently(len(calls)+1, func(i int) {
 		switch {
 		case i == len(calls):
@@ -259,9 +260,9 @@ func lockedRowAfterRestart(t *testing.T, d *database) {
 	in.stop()
 	in = d.start(bank)
 	holder, err := d.db.Begin()
-	must(t, err)
+	testkit.NoError(t, err)
 	_, err = holder.Exec("UPDATE account SET held = held + 0 WHERE id = 1")
-	must(t, err)
+	testkit.NoError(t, err)
 	defer func() { _ = holder.Rollback() }()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
@@ -273,7 +274,7 @@ func lockedRowAfterRestart(t *testing.T, d *database) {
 			_ = holder.Rollback()
 		}
 	})
-	must(t, ctx.Err())
+	testkit.NoError(t, ctx.Err())
 	concurrently(len(calls), func(i int) { in.commit(calls[i]) })
 	d.expectAccount(1, 80, 0)
 	d.expectAccount(2, 99, 0)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/test/support/proxytest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -129,14 +130,14 @@ func orderTakesFewRoundTrips(t *testing.T, d *database) {
 	got := fewestRoundTrips(&requests, want, func() {
 		c := in.accepts(takes(1, 1), gives(2, 1))
 		local, err := d.db.Begin()
-		must(t, err)
+		testkit.NoError(t, err)
 		defer func() { _ = local.Rollback() }()
 		mark := localcommit.Mark(check, c.Transaction, identity, localcommit.Scope("bank", ""))
 		for _, statement := range []string{"SAVEPOINT assent_begun", "INSERT INTO purchase VALUES (1)", mark} {
 			_, err = local.Exec(statement)
-			must(t, err)
+			testkit.NoError(t, err)
 		}
-		must(t, local.Commit())
+		testkit.NoError(t, local.Commit())
 		call := decision(c, participant.PhaseDo)
 		call.Branch, call.Action, call.Operations = 2, check, []json.RawMessage{localcommit.Request{}.Encode()}
 		result, err := participant.ActionsOf(in.Resource).Do(t.Context(), call)

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // TestCheckAPIScriptReportsBreakingChanges runs sdk/check-api.sh in a repository of its own, with commands that stand in for an SDK's comparison.
@@ -15,8 +17,8 @@ func TestCheckAPIScriptReportsBreakingChanges(t *testing.T) {
 	repo := t.TempDir()
 	write := func(name, text string) {
 		t.Helper()
-		check(t, os.MkdirAll(filepath.Dir(filepath.Join(repo, name)), 0o700))
-		check(t, os.WriteFile(filepath.Join(repo, name), []byte(text), 0o600))
+		testkit.NoError(t, os.MkdirAll(filepath.Dir(filepath.Join(repo, name)), 0o700))
+		testkit.NoError(t, os.WriteFile(filepath.Join(repo, name), []byte(text), 0o600))
 	}
 	run := func(name string, args ...string) (string, error) {
 		cmd := exec.CommandContext(t.Context(), name, args...)
@@ -32,7 +34,7 @@ func TestCheckAPIScriptReportsBreakingChanges(t *testing.T) {
 		}
 	}
 	script, err := os.ReadFile("../../../../sdk/check-api.sh")
-	check(t, err)
+	testkit.NoError(t, err)
 	write("sdk/check-api.sh", string(script))
 	write("LICENSE", "")
 	write("sdk/sql/postgres.sql", "")

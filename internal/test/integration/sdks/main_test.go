@@ -14,6 +14,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/localserver"
 )
 
@@ -61,21 +62,14 @@ var build = sync.OnceValues(func() (string, error) {
 func binary(t testing.TB) string {
 	t.Helper()
 	file, err := build()
-	check(t, err)
+	testkit.NoError(t, err)
 	return file
-}
-
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 func scriptPath(t testing.TB, language, name string) string {
 	t.Helper()
 	path, err := filepath.Abs(filepath.Join("../../../../sdk", language, name))
-	check(t, err)
+	testkit.NoError(t, err)
 	return path
 }
 

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/test/support/mysqltest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/localserver"
 )
 
@@ -39,7 +40,7 @@ func TestMySQLTransfer(t *testing.T) {
 	server := mysqltest.Start(t, mysqltest.Options{Binlog: true})
 	s.processes = append(s.processes, process{"MySQL", func(context.Context) error { return server.Restart() }, server.Kill, server.Running, server.Log})
 	operations := filepath.Join(dir, "operations.yaml")
-	check(t, os.WriteFile(operations, []byte(applyOperation), 0o600))
+	testkit.NoError(t, os.WriteFile(operations, []byte(applyOperation), 0o600))
 	for _, service := range []struct{ name, framework string }{{"order", "jpa"}, {"stock", "mybatis"}, {"account", "template"}} {
 		database := server.Database(t, createAccount, createEntry, fmt.Sprintf(
 			`INSERT INTO account WITH RECURSIVE n (id) AS (SELECT 0 UNION ALL SELECT id + 1 FROM n WHERE id < %d) SELECT id, %d FROM n`, accounts-1, initialBalance))
@@ -58,9 +59,9 @@ func TestMySQLTransfer(t *testing.T) {
 	t.Run("the audit finds planted faults", func(t *testing.T) {
 		database := server.Database(t, createAccount, `XA START 'planted'`, `INSERT INTO account VALUES (1, 1)`, `XA END 'planted'`, `XA PREPARE 'planted'`)
 		open, err := server.Open(t, database).BeginTx(t.Context(), nil)
-		check(t, err)
+		testkit.NoError(t, err)
 		_, err = open.Exec(`INSERT INTO account VALUES (2, 2)`)
-		check(t, err)
+		testkit.NoError(t, err)
 		snap := s.snapshot(t, transfers)
 		wantProblem(t, snap, "order still has prepared transactions: [planted]")
 		wantProblem(t, snap, "open transactions")
@@ -70,14 +71,14 @@ func TestMySQLTransfer(t *testing.T) {
 func readMySQL(ctx context.Context, t *testing.T, server *mysqltest.Server, database, name string) ledger {
 	each := func(query string, row func(fields []string)) {
 		rows, err := server.Query(ctx, database, query)
-		check(t, err)
+		testkit.NoError(t, err)
 		for line := range strings.Lines(rows) {
 			row(strings.Split(strings.TrimSpace(line), "|"))
 		}
 	}
 	number := func(text string) int64 {
 		n, err := strconv.ParseInt(text, 10, 64)
-		check(t, err)
+		testkit.NoError(t, err)
 		return n
 	}
 	l := ledger{name: name, balances: map[int]int64{}, entries: map[string][]entry{}}

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/test/compat"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // TestReleasedSDK runs the test.sh of each released SDK with today's binary, so that its tests, its conformance
@@ -35,6 +36,6 @@ func git(t *testing.T, dir string, args ...string) string {
 	cmd := exec.CommandContext(t.Context(), "git", args...)
 	cmd.Dir, cmd.Stderr = dir, t.Output()
 	out, err := cmd.Output()
-	check(t, err)
+	testkit.NoError(t, err)
 	return string(out)
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/freeport"
 	"github.com/assent-tx/assent/internal/testbed/localserver"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
@@ -61,7 +62,7 @@ func startSystem(t *testing.T, relayLanguages []string) *system {
 	dir := t.TempDir()
 	// The audit lists every commit, so the coordinator must retain them all.
 	cluster, err := serveproc.NewPlainCluster(binary(t), dir, 3, "--shards", "3", "--retention", "24h", "--transactions-retained", "10000000")
-	check(t, err)
+	testkit.NoError(t, err)
 	t.Cleanup(cluster.Close)
 	s := &system{cluster: cluster}
 	t.Cleanup(func() {
@@ -79,7 +80,7 @@ func startSystem(t *testing.T, relayLanguages []string) *system {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	check(t, cluster.Start(ctx))
+	testkit.NoError(t, cluster.Start(ctx))
 	for i, language := range relayLanguages {
 		s.startSite(t, dir, fmt.Sprint(language, "-", i+1), language)
 	}
@@ -91,14 +92,14 @@ func (s *system) startSite(t *testing.T, dir, name, language string) {
 	s.processes = append(s.processes, process{
 		"PostgreSQL of " + name, func(context.Context) error { return server.Restart() }, server.Kill, server.Running, server.Log,
 	})
-	check(t, server.SQL(t.Context(), "postgres", createAccount, createEntry,
+	testkit.NoError(t, server.SQL(t.Context(), "postgres", createAccount, createEntry,
 		fmt.Sprintf(`INSERT INTO account SELECT generate_series(0, %d), %d`, accounts-1, initialBalance)))
 	dsn := server.DSN("postgres")
 	s.startAgent(t, dir, name, dsn, "postgres")
 	program := &localserver.Process{Env: []string{"DATABASE_URL=" + dsn, "SERVICE=" + name}}
 	if language == "go" {
 		self, err := os.Executable()
-		check(t, err)
+		testkit.NoError(t, err)
 		program.Command, program.Env = []string{self}, append(program.Env, relayVariable+"=1")
 	} else {
 		runScript(t, language, "relay.sh", nil, "--build")
@@ -113,7 +114,7 @@ func (s *system) nodesVariable() string { return "ASSENT_URL=" + strings.Join(s.
 
 func (s *system) startAgent(t *testing.T, dir, name, dsn, kind string, flags ...string) {
 	address, err := freeport.Address()
-	check(t, err)
+	testkit.NoError(t, err)
 	s.startProgram(t, "agent of "+name, "http://"+address+"/healthz", &localserver.Process{
 		Command: append([]string{binary(t), "agent", kind, "--service", name + "-db", "--listen", address}, flags...),
 		Env:     []string{s.nodesVariable(), "ASSENT_AGENT_DSN=" + dsn},
@@ -123,7 +124,7 @@ func (s *system) startAgent(t *testing.T, dir, name, dsn, kind string, flags ...
 
 func (s *system) startRelay(t *testing.T, dir, name string, program *localserver.Process) (url string) {
 	address, err := freeport.Address()
-	check(t, err)
+	testkit.NoError(t, err)
 	_, port, _ := strings.Cut(address, ":")
 	program.Env = append(program.Env, s.nodesVariable(), "PORT="+port, "OWN_SERVICE="+name+"-db")
 	program.LogFile = filepath.Join(dir, name+"-relay.log")
@@ -149,7 +150,7 @@ func (s *system) startProgram(t *testing.T, name, healthURL string, p *localserv
 	}
 	t.Cleanup(p.Kill)
 	s.processes = append(s.processes, process{name, start, p.Kill, p.Running, p.Log})
-	check(t, start(t.Context()))
+	testkit.NoError(t, start(t.Context()))
 }
 
 // wantRunning fails the test if a process has exited by itself. Each must survive the death of any other.
@@ -172,11 +173,11 @@ func (s *system) snapshot(t *testing.T, transfers []transfer) *snapshot {
 		snap.ledgers = append(snap.ledgers, site.read(ctx, t))
 	}
 	client, err := assent.New(assent.Config{Endpoints: s.cluster.URLs()})
-	check(t, err)
+	testkit.NoError(t, err)
 	defer client.Close()
 	for query := (assent.Query{State: "committed", PageSize: 1000}); ; {
 		page, err := client.Search(ctx, query)
-		check(t, err)
+		testkit.NoError(t, err)
 		for _, tx := range page.Transactions {
 			snap.commits[tx.Labels["transfer"]]++
 		}
@@ -189,7 +190,7 @@ func (s *system) snapshot(t *testing.T, transfers []transfer) *snapshot {
 func (s *site) connect(t *testing.T) *pgx.Conn {
 	t.Helper()
 	conn, err := pgx.Connect(t.Context(), s.postgres.DSN("postgres"))
-	check(t, err)
+	testkit.NoError(t, err)
 	t.Cleanup(func() { conn.Close(context.Background()) })
 	return conn
 }
@@ -200,9 +201,9 @@ func (s *site) readPostgres(ctx context.Context, t *testing.T) ledger {
 	each := func(query string, row func(), columns ...any) {
 		t.Helper()
 		rows, err := conn.Query(ctx, query)
-		check(t, err)
+		testkit.NoError(t, err)
 		_, err = pgx.ForEachRow(rows, columns, func() error { row(); return nil })
-		check(t, err)
+		testkit.NoError(t, err)
 	}
 	l := ledger{name: s.name, balances: map[int]int64{}, entries: map[string][]entry{}}
 	var (
@@ -218,7 +219,7 @@ func (s *site) readPostgres(ctx context.Context, t *testing.T) ledger {
 		if try > 0 {
 			time.Sleep(100 * time.Millisecond)
 		}
-		check(t, conn.QueryRow(ctx, `SELECT count(*) FROM pg_stat_activity WHERE state LIKE 'idle in transaction%'`).Scan(&l.open))
+		testkit.NoError(t, conn.QueryRow(ctx, `SELECT count(*) FROM pg_stat_activity WHERE state LIKE 'idle in transaction%'`).Scan(&l.open))
 	}
 	return l
 }

@@ -17,6 +17,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 var (
@@ -111,10 +113,10 @@ func killAtRandom(t *testing.T, s *system, l *load) (kills int) {
 func plantFaults(t *testing.T, s *system, transfers []transfer) {
 	id := transfers[slices.IndexFunc(transfers, func(tr transfer) bool { return tr.outcome == committed })].id
 	first, last := s.sites[0], s.sites[len(s.sites)-1]
-	check(t, first.postgres.SQL(t.Context(), "postgres", `DELETE FROM entry WHERE transfer = '`+id+`'`))
-	check(t, last.postgres.SQL(t.Context(), "postgres", `UPDATE account SET balance = balance + 1 WHERE id = 7`, `BEGIN`, `PREPARE TRANSACTION 'planted'`))
+	testkit.NoError(t, first.postgres.SQL(t.Context(), "postgres", `DELETE FROM entry WHERE transfer = '`+id+`'`))
+	testkit.NoError(t, last.postgres.SQL(t.Context(), "postgres", `UPDATE account SET balance = balance + 1 WHERE id = 7`, `BEGIN`, `PREPARE TRANSACTION 'planted'`))
 	_, err := last.connect(t).Exec(t.Context(), `BEGIN`)
-	check(t, err)
+	testkit.NoError(t, err)
 
 	snap := s.snapshot(t, transfers)
 	wantProblem(t, snap, id+" (committed) is only in")
@@ -176,18 +178,15 @@ func (l *load) awaitProgress(t *testing.T, s *system, after string) {
 	l.mu.Lock()
 	before := l.started
 	l.mu.Unlock()
-	for deadline := time.Now().Add(patience); ; time.Sleep(50 * time.Millisecond) {
+	testkit.Poller{Timeout: patience}.Eventually(t, func() error {
 		s.wantRunning(t)
 		l.mu.Lock()
-		stalled := slices.IndexFunc(l.latest, func(n int) bool { return n <= before })
-		l.mu.Unlock()
-		if stalled < 0 {
-			return
+		defer l.mu.Unlock()
+		if stalled := slices.IndexFunc(l.latest, func(n int) bool { return n <= before }); stalled >= 0 {
+			return fmt.Errorf("relay %s has committed nothing since %s", l.sites[stalled].name, after)
 		}
-		if time.Now().After(deadline) {
-			t.Fatalf("relay %s has committed nothing since %s", l.sites[stalled].name, after)
-		}
-	}
+		return nil
+	})
 }
 
 func (l *load) sendOne(t *testing.T) outcome {

@@ -34,6 +34,7 @@ import (
 	"github.com/assent-tx/assent/internal/test/support/porttest"
 	"github.com/assent-tx/assent/internal/test/support/rabbittest"
 	"github.com/assent-tx/assent/internal/test/support/redistest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // server is a real database or broker. Each trouble gets an account of its own there: a user with the password
@@ -62,7 +63,7 @@ func crash(kill func(), restart func() error) func(*testing.T, string, bool) {
 		if on {
 			kill()
 		} else {
-			must(t, restart())
+			testkit.NoError(t, restart())
 		}
 	}
 }
@@ -74,7 +75,7 @@ func publication(message, account string) wire.Operation {
 // operationsFile declares the operation "note", which runs a statement.
 func operationsFile(t *testing.T, statement string) string {
 	file := filepath.Join(t.TempDir(), "operations.yaml")
-	must(t, os.WriteFile(file, fmt.Appendf(nil, "operations: {note: {locks: [\"note/{id}\"], params: {id: string}, statements: [{sql: %q, args: [id]}]}}\n", statement), 0o600))
+	testkit.NoError(t, os.WriteFile(file, fmt.Appendf(nil, "operations: {note: {locks: [\"note/{id}\"], params: {id: string}, statements: [{sql: %q, args: [id]}]}}\n", statement), 0o600))
 	return file
 }
 
@@ -85,10 +86,10 @@ func startPostgreSQL(t *testing.T) *server {
 	sql := func(t *testing.T, database string, statements ...string) string {
 		t.Helper()
 		rows, err := pg.Query(t.Context(), database, statements...)
-		must(t, err)
+		testkit.NoError(t, err)
 		return strings.TrimSpace(rows)
 	}
-	must(t, pg.Provide("pg_hba.conf", []byte("local all postgres trust\nhost all postgres 127.0.0.1/32 trust\nhost all all 127.0.0.1/32 scram-sha-256\n")))
+	testkit.NoError(t, pg.Provide("pg_hba.conf", []byte("local all postgres trust\nhost all postgres 127.0.0.1/32 trust\nhost all all 127.0.0.1/32 scram-sha-256\n")))
 	sql(t, "postgres", `SELECT pg_reload_conf()`)
 	disconnect := func(account string) string {
 		return `SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = '` + account + `'`
@@ -113,9 +114,9 @@ func startPostgreSQL(t *testing.T) *server {
 				}
 				file := sql(t, account, `SELECT current_setting('data_directory') || '/' || pg_relation_filepath('notes')`)
 				if on {
-					must(t, errors.Join(os.Rename(file, file+"_saved"), os.Symlink("/dev/full", file)))
+					testkit.NoError(t, errors.Join(os.Rename(file, file+"_saved"), os.Symlink("/dev/full", file)))
 				} else {
-					must(t, os.Rename(file+"_saved", file))
+					testkit.NoError(t, os.Rename(file+"_saved", file))
 				}
 				sql(t, account, disconnect(account)) // the sessions keep the file open
 			},
@@ -137,14 +138,14 @@ func startMySQL(t *testing.T) *server {
 	my := mysqltest.Start(t, mysqltest.Options{Flags: []string{"--loose-innodb-undo-tablespaces=2"}})
 	sql := func(t *testing.T, database string, statements ...string) {
 		t.Helper()
-		must(t, my.SQL(t.Context(), database, statements...))
+		testkit.NoError(t, my.SQL(t.Context(), database, statements...))
 	}
 	// Two notes fill a page. They are no BLOBs, because MariaDB crashes if it must roll one back in a full file.
 	const createNotes, body = `CREATE TABLE notes (id varchar(64), body varbinary(7000))`, `REPEAT('x', 7000)`
 	user := func(account string) string { return account + `@'127.0.0.1'` }
 	disconnect := func(t *testing.T, account string) {
 		ids, err := my.Query(t.Context(), "", `SELECT id FROM information_schema.processlist WHERE user = '`+account+`'`)
-		must(t, err)
+		testkit.NoError(t, err)
 		for id := range strings.FieldsSeq(ids) {
 			_ = my.SQL(t.Context(), "", `KILL `+id) // the session may have ended
 		}
@@ -167,7 +168,7 @@ func startMySQL(t *testing.T) *server {
 			down: crash(my.Kill, func() error { return my.Restart() }),
 			full: func(t *testing.T, account string, on bool) {
 				my.Shutdown()
-				must(t, my.Restart("--innodb-data-file-path=ibdata1:12M:autoextend"+choose(on, ":max:12M", "")))
+				testkit.NoError(t, my.Restart("--innodb-data-file-path=ibdata1:12M:autoextend"+choose(on, ":max:12M", "")))
 				if !on {
 					return
 				}
@@ -201,12 +202,12 @@ func startRedis(t *testing.T) *server {
 			for word := range strings.FieldsSeq(command) {
 				words = append(words, word)
 			}
-			must(t, admin.Do(t.Context(), words...).Err())
+			testkit.NoError(t, admin.Do(t.Context(), words...).Err())
 		}
 	}
 	var users sync.Map // the server forgets them when it restarts
 	host, port, err := net.SplitHostPort(porttest.Address(t))
-	must(t, err)
+	testkit.NoError(t, err)
 	return &server{
 		createAccount: func(t *testing.T, name string) (func() agent.Opener, wire.Operation) {
 			create := "ACL SETUSER " + name + " on >first ~* +@read +@write +@scripting +@connection -@dangerous +time +info +config|get"
@@ -240,21 +241,21 @@ func startRedis(t *testing.T) *server {
 func startKafka(t *testing.T) *server {
 	k := kafkatest.Start(t, "connections.max.reauth.ms=3000") // otherwise a connection outlives its password
 	client, err := k.Client()
-	must(t, err)
+	testkit.NoError(t, err)
 	t.Cleanup(client.Close)
 	admin := kadm.NewClient(client)
 	setPassword := func(t *testing.T, account string, changed bool) {
 		results, err := admin.AlterUserSCRAMs(t.Context(), nil, []kadm.UpsertSCRAM{
 			{User: account, Mechanism: kadm.ScramSha256, Iterations: 4096, Password: password(changed)},
 		})
-		must(t, errors.Join(err, results.Error()))
+		testkit.NoError(t, errors.Join(err, results.Error()))
 	}
 	return &server{
 		createAccount: func(t *testing.T, name string) (func() agent.Opener, wire.Operation) {
 			setPassword(t, name, false)
 			// The broker applies changes in order, so it knows the user once it serves a topic of a later update.
 			for _, topic := range []string{name + "-earlier", name} {
-				must(t, k.CreateTopic(t.Context(), topic, 1, nil))
+				testkit.NoError(t, k.CreateTopic(t.Context(), topic, 1, nil))
 			}
 			return func() agent.Opener {
 				return &kafka.Settings{Connection: agent.Connection{DSN: "kafka://" + name + ":first@" + k.SASLAddr + "?sasl=scram-sha-256", DSNCA: k.CAFile}}
@@ -267,8 +268,8 @@ func startKafka(t *testing.T) *server {
 				// A topic with an ACL allows only what its ACLs allow.
 				acl := kadm.NewACLs().Topics(account).ResourcePatternType(kadm.ACLPatternLiteral).Allow("User:" + account)
 				results, err := admin.CreateACLs(t.Context(), acl.Operations(choose(on, kadm.OpRead, kadm.OpWrite)))
-				must(t, err)
-				must(t, results[0].Err)
+				testkit.NoError(t, err)
+				testkit.NoError(t, results[0].Err)
 			},
 		},
 	}
@@ -286,8 +287,8 @@ func startNATS(t *testing.T) *server {
 		mu.Lock()
 		defer mu.Unlock()
 		users[name] = fmt.Sprintf(`{user: %s, password: %s, permissions: {publish: {deny: [%q]}}}`, name, password, denied)
-		must(t, n.Reload(config()))
-		eventually(t, func() error {
+		testkit.NoError(t, n.Reload(config()))
+		poller.Eventually(t, func() error {
 			conn, err := natsgo.Connect(n.URL(), natsgo.UserInfo(name, password))
 			if err == nil {
 				conn.Close()
@@ -298,7 +299,7 @@ func startNATS(t *testing.T) *server {
 	configure := func(t *testing.T, config jetstream.StreamConfig) {
 		config.Subjects = []string{config.Name}
 		_, err := js.CreateOrUpdateStream(t.Context(), config)
-		must(t, err)
+		testkit.NoError(t, err)
 	}
 	return &server{
 		createAccount: func(t *testing.T, name string) (func() agent.Opener, wire.Operation) {
@@ -315,7 +316,7 @@ func startNATS(t *testing.T) *server {
 			},
 			readOnly: func(t *testing.T, account string, on bool) {
 				if !on { // a stream cannot be unsealed
-					must(t, js.DeleteStream(t.Context(), account))
+					testkit.NoError(t, js.DeleteStream(t.Context(), account))
 				}
 				configure(t, jetstream.StreamConfig{Name: account, Sealed: on})
 			},
@@ -339,7 +340,7 @@ func startRabbitMQ(t *testing.T) *server {
 			r.Permit(t, name, vhost, ".*", ".*", ".*")
 			ch := r.Channel(t, vhost)
 			_, err := ch.QueueDeclare(name, true, false, false, false, nil)
-			must(t, errors.Join(err, ch.ExchangeDeclare(name, amqp.ExchangeFanout, true, false, false, false, nil), ch.QueueBind(name, "", name, false, nil)))
+			testkit.NoError(t, errors.Join(err, ch.ExchangeDeclare(name, amqp.ExchangeFanout, true, false, false, false, nil), ch.QueueBind(name, "", name, false, nil)))
 			return func() agent.Opener {
 				return &rabbitmq.Settings{Connection: agent.Connection{DSN: "amqp://" + name + ":first@" + r.Address + "/" + vhost}}
 			}, publication(`"exchange":%q,"routing_key":"paid"`, name)

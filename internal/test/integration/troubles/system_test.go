@@ -22,7 +22,9 @@ import (
 	"github.com/assent-tx/assent/internal/node/rm/local"
 	"github.com/assent-tx/assent/internal/node/server/rest"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/nodetest"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestMain(m *testing.M) {
@@ -35,24 +37,7 @@ const (
 	pace     = 500 * time.Millisecond // between attempts, and so between the transactions of a service
 )
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-// eventually repeats attempt until it succeeds.
-func eventually(t *testing.T, attempt func() error) {
-	t.Helper()
-	for deadline := time.Now().Add(patience); ; time.Sleep(pace) {
-		if err := attempt(); err == nil {
-			return
-		} else if time.Now().After(deadline) {
-			t.Fatal(err)
-		}
-	}
-}
+var poller = testkit.Poller{Timeout: patience, Interval: pace}
 
 // system is a coordinator with the service "cards", whose action is the other half of each transaction.
 type system struct {
@@ -62,13 +47,7 @@ type system struct {
 
 func startSystem(t *testing.T) *system {
 	t.Helper()
-	m, err := node.New(t.Context(), node.Config{
-		Data: t.TempDir(), Name: "n1", HTTP: "127.0.0.1:0", Node: driver.Config{LowSpace: func() bool { return false }},
-	})
-	must(t, err)
-	t.Cleanup(func() { must(t, m.Close()) })
-	must(t, m.Open(t.Context()))
-	s := &system{Node: m}
+	s := &system{Node: nodetest.Start(t, node.Config{Node: driver.Config{LowSpace: func() bool { return false }}})}
 	s.registerCards(t, "cards", func(*http.Request) {})
 	return s
 }
@@ -78,7 +57,7 @@ func (s *system) registerCards(t *testing.T, name string, serve func(*http.Reque
 	t.Helper()
 	server := porttest.NewServer(t, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { serve(r) }))
 	t.Cleanup(server.Close)
-	eventually(t, func() error {
+	poller.Eventually(t, func() error {
 		_, err := s.PutService(t.Context(), wire.ServiceSpec{Name: name, Actions: []wire.Action{{Name: "charge", DoURL: server.URL, UndoURL: server.URL}}})
 		return err
 	})
@@ -93,7 +72,7 @@ func (s *system) startAgent(t *testing.T, service string, settings agent.Opener,
 	a, err := agent.Start(ctx, &agent.Settings{Service: service, Listen: "127.0.0.1:0", Coordinator: s.URL(), Database: settings}, &agent.Process{
 		Registry: prometheus.NewRegistry(), Logger: log, Guard: func(h http.Handler, _ string) http.Handler { return h },
 	})
-	must(t, err)
+	testkit.NoError(t, err)
 	if inNode {
 		s.Agents.Serve(a.Host, local.New(service, a.Resource(), log))
 	}
@@ -101,9 +80,9 @@ func (s *system) startAgent(t *testing.T, service string, settings agent.Opener,
 	go func() { ended <- a.Run(ctx) }()
 	t.Cleanup(func() {
 		s.Agents.Serve(a.Host, nil)
-		must(t, <-ended)
+		testkit.NoError(t, <-ended)
 	})
-	eventually(t, func() error {
+	poller.Eventually(t, func() error {
 		_, err := s.Service(t.Context(), service)
 		return err
 	})
@@ -124,14 +103,8 @@ func (s *system) order(t *testing.T, op wire.Operation, cards string, timeout ti
 // findings returns the findings about a service, as assent status gets them.
 func (s *system) findings(t *testing.T, service string) (about []rest.Finding) {
 	t.Helper()
-	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, s.URL()+"/v1/findings", nil)
-	must(t, err)
-	request.Close = true
-	response, err := http.DefaultClient.Do(request)
-	must(t, err)
-	defer response.Body.Close()
 	var list rest.FindingList
-	must(t, json.NewDecoder(response.Body).Decode(&list))
+	testkit.NoError(t, json.Unmarshal([]byte(testkit.Get(t, s.URL()+"/v1/findings")), &list))
 	for _, f := range list.Findings {
 		if f.Subject == service {
 			about = append(about, f)

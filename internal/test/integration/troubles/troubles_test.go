@@ -16,6 +16,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/findings"
 	"github.com/assent-tx/assent/internal/node/server/rest"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 type trouble string
@@ -196,7 +197,7 @@ func (s *system) suffer(t *testing.T, server *server, trouble trouble, want row)
 func (s *system) awaitFindings(t *testing.T, ops []wire.Operation, want row) {
 	t.Helper()
 	ops, attempt := slices.Clone(ops), -1
-	eventually(t, func() error {
+	poller.Eventually(t, func() error {
 		attempt++
 		var others []rest.Finding
 		ops = slices.DeleteFunc(ops, func(op wire.Operation) (found bool) {
@@ -240,7 +241,7 @@ const orderTimeout = 5 * time.Second
 func (s *system) awaitOutcome(t *testing.T, op wire.Operation, wanted func(wire.Transaction) bool) {
 	t.Helper()
 	var ids []string
-	eventually(t, func() (err error) {
+	poller.Eventually(t, func() (err error) {
 		var tx wire.Transaction
 		for _, id := range ids {
 			if tx, err = s.Transaction(t.Context(), id); err == nil && wanted(tx) {
@@ -276,7 +277,7 @@ func (s *system) holdAfterValidation(t *testing.T, op wire.Operation) (commit fu
 		<-held.Done()
 	})
 	_, err := s.order(t, op, "cards_of_"+op.Service, patience)
-	must(t, err)
+	testkit.NoError(t, err)
 	if <-charging.Done(); !errors.Is(charging.Err(), context.Canceled) {
 		t.Fatal("the order has not been validated")
 	}

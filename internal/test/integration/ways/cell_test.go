@@ -14,6 +14,7 @@ import (
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // briefly is the timeout of a request that is expected to time out.
@@ -57,21 +58,10 @@ func (c *cell) mailing(name string) work {
 	return work{name: name, actions: []assent.Operation{c.partner.mail("good")}}
 }
 
-func (c *cell) await(what string, done func() bool) {
-	c.Helper()
-	for !done() {
-		select {
-		case <-c.ctx.Done():
-			c.Fatal("gave up waiting for", what)
-		case <-time.After(10 * time.Millisecond):
-		}
-	}
-}
-
 // send retries a request until it gets a definite response, because a leader may change at any moment.
 func (c *cell) send(q request, timeout time.Duration) (got response) {
 	c.Helper()
-	c.await("a response to "+q.path, func() bool {
+	testkit.AwaitContext(c.ctx, c, "a response to "+q.path, func() bool {
 		var err error
 		got, err = q.send(c.ctx, c.cluster.Nodes[0].URL, timeout.String())
 		timeout = min(2*timeout, never)
@@ -109,7 +99,7 @@ type transaction struct {
 // get returns the zero value if the transaction has not begun.
 func (c *cell) get(id string) (t transaction) {
 	c.Helper()
-	ok(c.T, json.Unmarshal([]byte(c.call("GET", "/v1/transactions/"+id, "").body), &t))
+	testkit.NoError(c.T, json.Unmarshal([]byte(c.call("GET", "/v1/transactions/"+id, "").body), &t))
 	return t
 }
 
@@ -124,7 +114,7 @@ func (c *cell) startBy(by way, w work) *attempt {
 	a := &attempt{work: w, way: by, cell: c, tap: &tap{batches: by.batched, resends: w.resends}, done: make(chan struct{})}
 	var err error
 	a.client, err = assent.New(assent.Config{Endpoints: c.cluster.URLs(), HTTPClient: &http.Client{Transport: a.tap}})
-	ok(c.T, err)
+	testkit.NoError(c.T, err)
 	go func() {
 		defer close(a.done)
 		defer a.client.Close()
@@ -142,7 +132,7 @@ func (c *cell) startBy(by way, w work) *attempt {
 }
 
 func (c *cell) rowIsAwaited() (awaited bool) {
-	ok(c.T, c.db.QueryRowContext(c.ctx, `SELECT count(*) > 0 FROM pg_locks WHERE NOT granted AND locktype = 'transactionid'`).Scan(&awaited))
+	testkit.NoError(c.T, c.db.QueryRowContext(c.ctx, `SELECT count(*) > 0 FROM pg_locks WHERE NOT granted AND locktype = 'transactionid'`).Scan(&awaited))
 	return awaited
 }
 
@@ -162,7 +152,7 @@ func (a *attempt) returned() bool {
 // await is like cell.await, but gives up as soon as the attempt has failed.
 func (a *attempt) await(what string, done func() bool) {
 	a.cell.Helper()
-	a.cell.await(what, func() bool {
+	testkit.AwaitContext(a.cell.ctx, a.cell, what, func() bool {
 		failed := a.returned() && a.err != nil
 		if done() {
 			return true
@@ -199,8 +189,8 @@ func (a *attempt) result() error {
 func (a *attempt) commits() string {
 	c := a.cell
 	c.Helper()
-	ok(c.T, a.result())
-	c.await("the end of "+a.name, func() bool { return a.state().State == "committed" })
+	testkit.NoError(c.T, a.result())
+	testkit.AwaitContext(c.ctx, c, "the end of "+a.name, func() bool { return a.state().State == "committed" })
 	if got := a.state().OnePhase; got != a.way.onePhase {
 		c.Fatalf("one_phase is %t", got)
 	}
@@ -215,7 +205,7 @@ func (a *attempt) aborts() string {
 		c.Fatal(a.name, "has committed")
 	}
 	c.must("POST", a.path("/rollback"), "") // on a slow machine, the client may have given up on its own request
-	c.await("the end of "+a.name, func() bool { return a.state().State == "aborted" })
+	testkit.AwaitContext(c.ctx, c, "the end of "+a.name, func() bool { return a.state().State == "aborted" })
 	return a.tap.id()
 }
 
@@ -232,7 +222,7 @@ func (c *cell) wantEntries(names ...string) {
 	c.Helper()
 	const query = `SELECT coalesce(string_agg(name, ' ' ORDER BY name), '') FROM entry WHERE account = $1`
 	var got string
-	ok(c.T, c.db.QueryRowContext(c.ctx, query, c.account).Scan(&got))
+	testkit.NoError(c.T, c.db.QueryRowContext(c.ctx, query, c.account).Scan(&got))
 	if want := strings.Join(names, " "); got != want {
 		c.Fatalf("the database has the entries %q, want %q", got, want)
 	}
@@ -247,7 +237,7 @@ func (c *cell) wantCalls(call string, ids ...string) {
 
 func (c *cell) awaitMail(ids ...string) {
 	c.Helper()
-	c.await("the messages", func() bool { return len(c.partner.got("mail")) >= len(ids) })
+	testkit.AwaitContext(c.ctx, c, "the messages", func() bool { return len(c.partner.got("mail")) >= len(ids) })
 	c.wantCalls("mail", ids...)
 }
 

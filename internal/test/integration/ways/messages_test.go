@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/assent-tx/assent"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // A validation that takes over a second counts as passed, and later transactions then skip that service's validations.
@@ -79,7 +80,7 @@ func (a *attempt) isQueued() {
 	c := a.cell
 	c.Helper()
 	id := a.commits()
-	c.await("a queued message", func() bool {
+	testkit.AwaitContext(c.ctx, c, "a queued message", func() bool {
 		if slices.Contains(c.partner.got("mail"), id) {
 			c.Fatalf("the message of %s has overtaken an earlier one", a.name)
 		}
@@ -132,7 +133,7 @@ func wrongSettlementSendsNothing(c *cell) {
 
 	w.name, w.key = "later", keyAt(0)
 	later := c.start(w).commits()
-	c.await("the hazard", func() bool { return broken.state().Hazard })
+	testkit.AwaitContext(c.ctx, c, "the hazard", func() bool { return broken.state().Hazard })
 	c.want(c.call("POST", broken.path("/resolve"), `{"note":"repaired","after_commit":"run"}`), "AFTER_COMMIT_UNDECIDED")
 	c.awaitMail(later)
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/assent-tx/assent"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // The leader dies at every hard moment of one transaction. actionIsUndone kills it during an abort.
@@ -20,7 +21,7 @@ func atomicAcrossKilledLeaders(c *cell) {
 	c.atEach(a, stops, func() {
 		id = cmp.Or(id, a.tap.id())
 		if t := a.state(); t.Committed() {
-			c.await("the database's half", func() bool { return c.way.local || a.state().Branches[0].State == "committed" })
+			testkit.AwaitContext(c.ctx, c, "the database's half", func() bool { return c.way.local || a.state().Branches[0].State == "committed" })
 			c.wantEntries("order")
 		}
 		c.wantCalls("commit")
@@ -61,7 +62,7 @@ func serializableAcrossShards(c *cell) {
 		}}, work{name: "the reader"})
 		reader.waitsForKey()
 		g.open()
-		ok(c.T, reader.result())
+		testkit.NoError(c.T, reader.result())
 		if !strings.Contains(results, `"writes":1`) {
 			c.Fatalf("the reader of %s saw %s", read.Service, results)
 		}
@@ -130,6 +131,8 @@ func drainLetsTransactionsFinish(c *cell) {
 	c.atEach(a, stops, func() { drain(c.partner.name) })
 	c.wantOnly(a)
 	for _, service := range []string{database, c.partner.name} { // the agent may register again at once
-		c.await("the removal of "+service, func() bool { return !c.call("GET", "/v1/services/"+service, "").has(`"draining"`) })
+		testkit.AwaitContext(c.ctx, c, "the removal of "+service, func() bool {
+			return !c.call("GET", "/v1/services/"+service, "").has(`"draining"`)
+		})
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // Every response is lost once, and all earlier requests arrive again at each stop and after the end.
@@ -21,7 +22,7 @@ func repeatedIDRunsOnce(c *cell) {
 	repeat := func() {
 		for _, q := range a.tap.sent() {
 			_, err := q.send(c.ctx, c.cluster.Nodes[0].URL, briefly.String())
-			ok(c.T, err)
+			testkit.NoError(c.T, err)
 		}
 	}
 	c.atEach(a, stops, repeat)
@@ -128,7 +129,7 @@ func (c *cell) compareNodes(a *attempt) {
 				all.Go(func() { got[i], errs[i] = q.send(c.ctx, node.URL, timeout.String()) })
 			}
 			all.Wait()
-			ok(c.T, errors.Join(errs...))
+			testkit.NoError(c.T, errors.Join(errs...))
 			if alike(got) {
 				break
 			}

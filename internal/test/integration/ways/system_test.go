@@ -23,6 +23,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
@@ -66,13 +67,6 @@ type system struct {
 	agentCmd  *exec.Cmd // nil while the agent is stopped
 }
 
-func ok(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func startSystem(t *testing.T) *system {
 	s, dir, binary := &system{}, t.TempDir(), *prebuilt
 	if binary == "" {
@@ -85,21 +79,21 @@ func startSystem(t *testing.T) *system {
 	dsn := pgtest.Start(t).DSN("postgres")
 	var err error
 	s.db, err = sql.Open("pgx", dsn)
-	ok(t, err)
+	testkit.NoError(t, err)
 	t.Cleanup(func() { s.db.Close() })
 	_, err = s.db.Exec(schema)
-	ok(t, err)
+	testkit.NoError(t, err)
 
 	s.cluster, err = serveproc.NewPlainCluster(binary, dir, 3, "--shards", strconv.Itoa(shards),
 		"--max-prepared-time", "0s", "--prepare-timeout", never.String(), "--finish-timeout", never.String())
-	ok(t, err)
+	testkit.NoError(t, err)
 	t.Cleanup(s.cluster.Close)
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	ok(t, s.cluster.Start(ctx))
+	testkit.NoError(t, s.cluster.Start(ctx))
 
 	file, address := filepath.Join(dir, "operations.yaml"), porttest.Address(t)
-	ok(t, os.WriteFile(file, []byte(operations), 0o600))
+	testkit.NoError(t, os.WriteFile(file, []byte(operations), 0o600))
 	proxy := porttest.NewServer(t, s.agent.around(&httputil.ReverseProxy{
 		Rewrite:      func(r *httputil.ProxyRequest) { r.SetURL(&url.URL{Scheme: "http", Host: address}) },
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusBadGateway) },
@@ -112,7 +106,7 @@ func startSystem(t *testing.T) *system {
 		"--prepare-timeout", never.String(), "--open-idle", never.String(), "--statement-timeout", "2m", "--lock-timeout", "1m",
 	}
 	s.agentLog, err = os.Create(filepath.Join(dir, "agent.log"))
-	ok(t, err)
+	testkit.NoError(t, err)
 	t.Cleanup(func() {
 		s.stopAgent()
 		s.agentLog.Close()
@@ -135,9 +129,9 @@ func (s *system) stopAgent() {
 func (c *cell) startAgent() {
 	cmd := exec.Command(c.agentArgs[0], c.agentArgs[1:]...)
 	cmd.Stdout, cmd.Stderr = c.agentLog, c.agentLog
-	ok(c.T, cmd.Start())
+	testkit.NoError(c.T, cmd.Start())
 	c.agentCmd = cmd
-	c.await("the agent's registration", func() bool {
+	testkit.AwaitContext(c.ctx, c, "the agent's registration", func() bool {
 		if _, err := (request{method: "GET", path: "/healthz"}).send(c.ctx, c.agentURL, ""); err != nil {
 			return false
 		}
@@ -150,11 +144,11 @@ func (c *cell) startAgent() {
 func (c *cell) killLeader(id string) {
 	c.Helper()
 	parsed, err := txnid.Parse(id)
-	ok(c.T, err)
+	testkit.NoError(c.T, err)
 	home := parsed.Shard(shards)
 	leader, err := c.cluster.AwaitLeader(c.ctx, home, nil)
-	ok(c.T, err)
+	testkit.NoError(c.T, err)
 	leader.Kill()
 	_, err = c.cluster.AwaitLeader(c.ctx, home, leader)
-	ok(c.T, errors.Join(err, leader.Start(c.ctx)))
+	testkit.NoError(c.T, errors.Join(err, leader.Start(c.ctx)))
 }

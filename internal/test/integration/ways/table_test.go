@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // guarantees are the rows of the table in docs/internals/testing.md.
@@ -40,7 +42,7 @@ func TestWays(t *testing.T) {
 
 func TestManualListsEveryCell(t *testing.T) {
 	page, err := os.ReadFile("../../../../docs/internals/testing.md")
-	ok(t, err)
+	testkit.NoError(t, err)
 	_, section, _ := strings.Cut(string(page), "## Guarantees by way in\n")
 	section, _, _ = strings.Cut(section, "\n#")
 	subtest := regexp.MustCompile("\\| `([a-z]+/[a-z]+)`")

@@ -16,6 +16,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // Pair is a certificate and its key.
@@ -61,27 +63,19 @@ func (a *Authority) Sign(template x509.Certificate) Pair {
 	return sign(&template, newKey(), a.TLS.Leaf, a.TLS.PrivateKey)
 }
 
-func newKey() *ecdsa.PrivateKey { return must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)) }
+func newKey() *ecdsa.PrivateKey { return testkit.Must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)) }
 
 func sign(template *x509.Certificate, key *ecdsa.PrivateKey, parent *x509.Certificate, parentKey crypto.PrivateKey) Pair {
 	if template.NotAfter.IsZero() {
 		template.NotBefore, template.NotAfter = time.Now().Add(-time.Hour), time.Now().Add(24*time.Hour)
 	}
-	cert := must(x509.CreateCertificate(rand.Reader, template, parent, key.Public(), parentKey))
+	cert := testkit.Must(x509.CreateCertificate(rand.Reader, template, parent, key.Public(), parentKey))
 	p := Pair{
 		Cert: pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}),
-		Key:  pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: must(x509.MarshalPKCS8PrivateKey(key))}),
+		Key:  pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: testkit.Must(x509.MarshalPKCS8PrivateKey(key))}),
 	}
-	p.TLS = must(tls.X509KeyPair(p.Cert, p.Key))
+	p.TLS = testkit.Must(tls.X509KeyPair(p.Cert, p.Key))
 	return p
-}
-
-// must panics on an error, which only an invalid template can cause.
-func must[T any](value T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return value
 }
 
 // ClientName is the common name in the client's certificate of Files.

@@ -27,6 +27,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // Values for a registration, and for a response.
@@ -39,14 +40,7 @@ const (
 //go:embed payment.txtpb
 var source string
 
-var methods = must(protodesc.NewFile(file(), protoregistry.GlobalFiles)).Services().Get(0).Methods()
-
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
+var methods = testkit.Must(protodesc.NewFile(file(), protoregistry.GlobalFiles)).Services().Get(0).Methods()
 
 func file(oldNew ...string) *descriptorpb.FileDescriptorProto {
 	text := strings.NewReplacer(oldNew...).Replace(source)
@@ -54,12 +48,12 @@ func file(oldNew ...string) *descriptorpb.FileDescriptorProto {
 		panic("payment.txtpb does not contain " + oldNew[0])
 	}
 	f := &descriptorpb.FileDescriptorProto{}
-	return must(f, prototext.Unmarshal([]byte(text), f))
+	return testkit.Must(f, prototext.Unmarshal([]byte(text), f))
 }
 
 // Descriptors returns the service's descriptor set, after the given replacements in payment.txtpb.
 func Descriptors(oldNew ...string) []byte {
-	return must(proto.Marshal(&descriptorpb.FileDescriptorSet{File: []*descriptorpb.FileDescriptorProto{
+	return testkit.Must(proto.Marshal(&descriptorpb.FileDescriptorSet{File: []*descriptorpb.FileDescriptorProto{
 		protodesc.ToFileDescriptorProto(anypb.File_google_protobuf_any_proto),
 		protodesc.ToFileDescriptorProto(durationpb.File_google_protobuf_duration_proto),
 		protodesc.ToFileDescriptorProto(timestamppb.File_google_protobuf_timestamp_proto),
@@ -78,12 +72,12 @@ func Charge(server string) wire.Action {
 // RequestJSON decodes a method's request.
 func RequestJSON(method string, encoded []byte) string {
 	m := dynamicpb.NewMessage(methods.ByName(protoreflect.Name(method)).Input())
-	return toJSON(must(m, proto.Unmarshal(encoded, m)))
+	return toJSON(testkit.Must(m, proto.Unmarshal(encoded, m)))
 }
 
 func toJSON(m proto.Message) string {
-	text := jsontext.Value(must(protojson.MarshalOptions{UseProtoNames: true}.Marshal(m)))
-	return string(*must(&text, text.Compact()))
+	text := jsontext.Value(testkit.Must(protojson.MarshalOptions{UseProtoNames: true}.Marshal(m)))
+	return string(*testkit.Must(&text, text.Compact()))
 }
 
 // Handler implements the methods, such as "Charge". Requests and responses are JSON.
@@ -113,5 +107,5 @@ func (handle Handler) serve(_ any, stream grpc.ServerStream) error {
 	if err != nil {
 		return err
 	}
-	return stream.SendMsg(must(response, protojson.Unmarshal([]byte(text), response)))
+	return stream.SendMsg(testkit.Must(response, protojson.Unmarshal([]byte(text), response)))
 }

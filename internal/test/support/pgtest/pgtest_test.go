@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -77,14 +79,13 @@ func TestStandbyReplicatesAndCanBePromoted(t *testing.T) {
 	if err := two.SQL(ctx, "postgres", "COMMIT PREPARED 'one'", "INSERT INTO t VALUES (3)"); err != nil {
 		t.Fatal(err)
 	}
-	for end := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
-		got, err := one.Query(ctx, "postgres", "SELECT string_agg(id::text, ' ' ORDER BY id) FROM t")
-		if got == "1 2 3" && err == nil {
-			break
-		}
-		if time.Now().After(end) {
-			t.Fatalf("the former primary has %q, %v", got, err)
-		}
+	var got string
+	var err error
+	if !testkit.Poll(func() bool {
+		got, err = one.Query(ctx, "postgres", "SELECT string_agg(id::text, ' ' ORDER BY id) FROM t")
+		return got == "1 2 3" && err == nil
+	}) {
+		t.Fatalf("the former primary has %q, %v", got, err)
 	}
 }
 

@@ -1,10 +1,12 @@
 package pgtest
 
 import (
+	"fmt"
 	"strconv"
 	"strings"
 	"testing"
-	"time"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // Reads are the server's counts for one table, since it was created.
@@ -25,11 +27,7 @@ func (c *Cluster) Reads(t testing.TB, database, table string) Reads {
 	}
 	end := `SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity
 		WHERE backend_type = 'client backend' AND datname = '` + database + `'`
-	for deadline := time.Now().Add(time.Minute); query("postgres", end) != "0"; time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("the sessions of %s do not end", database)
-		}
-	}
+	testkit.Await(t, fmt.Sprintf("the sessions of %s end", database), func() bool { return query("postgres", end) == "0" })
 	count := func(expression string) int {
 		n, err := strconv.Atoi(query(database, `SELECT sum(`+expression+`) FROM pg_class WHERE oid = '`+table+`'::regclass
 			OR oid IN (SELECT indexrelid FROM pg_index WHERE indrelid = '`+table+`'::regclass)`))

@@ -17,7 +17,8 @@ import (
 
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/publish"
-	"github.com/assent-tx/assent/internal/protocol/backoff"
+	"github.com/assent-tx/assent/internal/test/support/metrictest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -54,7 +55,7 @@ func Open(t testing.TB, settings agent.Opener) (*Agent, error) {
 // Start is like Open, but retries while the broker is unreachable, as an agent does, and otherwise fails the test.
 func Start(t testing.TB, settings agent.Opener) (a *Agent) {
 	t.Helper()
-	Eventually(t, func() (err error) {
+	Poller.Eventually(t, func() (err error) {
 		if a, err = Open(t, settings); err != nil && !IsUnreachable(err) {
 			t.Fatalf("open the agent: %v", err)
 		}
@@ -81,14 +82,7 @@ func FailsToStart(t testing.TB, settings agent.Opener, want string) {
 // Metric returns the value of a gauge or counter without labels.
 func (a *Agent) Metric(t testing.TB, name string) float64 {
 	t.Helper()
-	families, err := a.registry.Gather()
-	for _, f := range families {
-		if m := f.GetMetric()[0]; f.GetName() == name {
-			return m.GetGauge().GetValue() + m.GetCounter().GetValue()
-		}
-	}
-	t.Fatalf("no metric %s: %v", name, err)
-	return 0
+	return metrictest.Value(t, a.registry, name)
 }
 
 // Operation is a payload with its transaction.
@@ -142,40 +136,20 @@ func (a *Agent) Attempt(ctx context.Context, op *Operation) error {
 // Deliver retries do until it succeeds, as the coordinator would. It may be called from any goroutine.
 func (a *Agent) Deliver(t testing.TB, op *Operation) {
 	t.Helper()
-	err := retry(t.Context(), func() error {
+	var err error
+	Poller.Poll(func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		return a.Attempt(ctx, op)
+		err = a.Attempt(ctx, op)
+		return err == nil || t.Context().Err() != nil
 	})
 	if err != nil {
 		t.Errorf("deliver %s: %v", op.Transaction, err)
 	}
 }
 
-// Eventually waits until f returns nil.
-func Eventually(t testing.TB, f func() error) {
-	t.Helper()
-	if err := retry(t.Context(), f); err != nil {
-		t.Fatal(err)
-	}
-}
-
-func retry(ctx context.Context, f func() error) error {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	policy := backoff.Of(10*time.Millisecond, 500*time.Millisecond)
-	for delay := policy.First; ; delay = policy.Next(delay) {
-		err := f()
-		if err == nil {
-			return nil
-		}
-		select {
-		case <-ctx.Done():
-			return err
-		case <-time.After(delay):
-		}
-	}
-}
+// Poller waits long enough for a broker to restart.
+var Poller = testkit.Poller{Timeout: timeout, Interval: 50 * time.Millisecond}
 
 // IsRefusal reports whether err gets the status 422.
 func IsRefusal(err error) bool {
@@ -201,14 +175,6 @@ func expect(err error, ok bool, kind string, texts []string) error {
 		return fmt.Errorf("got %s, want %s with %q", fmt.Sprint(err), kind, texts)
 	}
 	return nil
-}
-
-// Must fails the test if err is not nil.
-func Must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 func (a *Agent) ping(ctx context.Context) error {

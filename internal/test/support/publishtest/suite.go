@@ -18,6 +18,7 @@ import (
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/publish"
 	"github.com/assent-tx/assent/internal/test/support/proxytest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 	"github.com/assent-tx/assent/rm/rmtest"
 )
@@ -184,7 +185,7 @@ func acknowledgementLost(t *testing.T, q *Queue) {
 		cancel()
 		return proxytest.Discard
 	})
-	Must(t, Unavailable(a.Attempt(ctx, op)))
+	testkit.NoError(t, Unavailable(a.Attempt(ctx, op)))
 	a.Close() // must not wait for the broker
 	Start(t, q.Settings(q.Address)).Deliver(t, op)
 	q.Audit(t, []*Operation{warmUp, op})
@@ -221,15 +222,15 @@ func outage(t *testing.T, q *Queue) {
 	proxy.SetFilter(func(bool, []byte) proxytest.Verdict { return proxytest.Discard })
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()
-	Must(t, Unavailable(a.Check(ctx, missing)))
+	testkit.NoError(t, Unavailable(a.Check(ctx, missing)))
 
 	proxy.SetDown(true)
-	Eventually(t, func() error { return Unavailable(a.Attempt(t.Context(), op), "not connected") })
+	Poller.Eventually(t, func() error { return Unavailable(a.Attempt(t.Context(), op), "not connected") })
 	if err := a.Attempt(t.Context(), op); !errors.Is(participant.Diagnose(err), participant.ErrUnavailable) {
 		t.Errorf("publishing during the outage: got %v, want an error that moves calls to another agent", err)
 	}
 	// A broker's library may reject a message before it tells the agent that the connection is lost.
-	Eventually(t, func() error {
+	Poller.Eventually(t, func() error {
 		if a.Metric(t, gauge) != 0 {
 			return fmt.Errorf("%s is not 0", gauge)
 		}
@@ -238,8 +239,8 @@ func outage(t *testing.T, q *Queue) {
 	if err := a.ping(t.Context()); !errors.Is(participant.Diagnose(err), participant.ErrUnavailable) {
 		t.Errorf("a ping during the outage: got %v, want an outage", err)
 	}
-	Must(t, Unavailable(a.Check(t.Context(), missing)))
-	Must(t, Refused(a.Check(t.Context(), NewOperation(`{`+q.To+`,"value":0,"headers":{"Assent-Token":"1"}}`)), "reserved"))
+	testkit.NoError(t, Unavailable(a.Check(t.Context(), missing)))
+	testkit.NoError(t, Refused(a.Check(t.Context(), NewOperation(`{`+q.To+`,"value":0,"headers":{"Assent-Token":"1"}}`)), "reserved"))
 	if _, err := Open(t, q.Settings(proxy.Address)); !IsUnreachable(err) {
 		t.Errorf("starting during the outage: got %v, want an UnreachableError", err)
 	}
@@ -247,8 +248,8 @@ func outage(t *testing.T, q *Queue) {
 	proxy.SetFilter(nil)
 	proxy.SetDown(false)
 	a.Deliver(t, op)
-	Eventually(t, func() error { return Refused(a.Check(t.Context(), missing), "no_destination") })
-	Must(t, a.ping(t.Context()))
+	Poller.Eventually(t, func() error { return Refused(a.Check(t.Context(), missing), "no_destination") })
+	testkit.NoError(t, a.ping(t.Context()))
 	if a.Metric(t, gauge) != 1 {
 		t.Errorf("%s is not 1", gauge)
 	}
@@ -294,7 +295,7 @@ func validationIsCached(t *testing.T, q *Queue) {
 		return proxytest.Forward
 	})
 	for range validations {
-		Must(t, a.Check(t.Context(), q.Operation(2)))
+		testkit.NoError(t, a.Check(t.Context(), q.Operation(2)))
 	}
 	if n := requests.Load(); n > validations/4 {
 		t.Errorf("%d validations made %d requests", validations, n)
@@ -310,8 +311,8 @@ func Replaced(t *testing.T, q *Queue, erase func()) {
 		t.Errorf("two agents registered the brokers %q and %q", a.Broker, again)
 	}
 	erase()
-	Eventually(t, func() error { return Unavailable(a.Check(t.Context(), op), "was replaced") })
-	Eventually(t, func() error { return Unavailable(a.Attempt(t.Context(), op), "was replaced") })
+	Poller.Eventually(t, func() error { return Unavailable(a.Check(t.Context(), op), "was replaced") })
+	Poller.Eventually(t, func() error { return Unavailable(a.Attempt(t.Context(), op), "was replaced") })
 	q.Audit(t)
 	successor := Start(t, q.Settings(q.Address))
 	if successor.Broker == "" || successor.Broker == a.Broker {
@@ -386,7 +387,7 @@ func Crash(t *testing.T, kill func(), restart func() error, queues ...*Queue) {
 		for _, a := range agents {
 			a.Close()
 		}
-		Must(t, err)
+		testkit.NoError(t, err)
 	}
 	for i, q := range queues {
 		t.Logf("%d operations, %d duplicates", len(slices.Concat(lists[i]...)), q.Audit(t, lists[i]...))

@@ -7,7 +7,11 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 )
+
+// requestTimeout keeps a silent server from hanging a test whose context has no deadline.
+const requestTimeout = 5 * time.Minute
 
 // Request is an HTTP request whose response is read in full. Its connection is closed afterwards, so goleak finds no
 // goroutine of it, and no later request uses a connection to a server that has restarted.
@@ -29,7 +33,7 @@ func (r Request) Do(ctx context.Context) (status int, body string, err error) {
 	req.Close = true
 	req.Header.Set("Content-Type", "application/json")
 	maps.Copy(req.Header, r.Header)
-	client := http.Client{Transport: r.Transport}
+	client := http.Client{Transport: r.Transport, Timeout: requestTimeout}
 	if r.Transport == nil {
 		client.Transport = &http.Transport{DisableKeepAlives: true}
 	}
