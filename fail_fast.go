@@ -5,82 +5,23 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"sync"
 	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/backoff"
+	"github.com/assent-tx/assent/internal/sdk/throttle"
 )
 
 // This file sends the requests that precede the mark of a local commit with Config.FailFast. The coordinator reports
 // services that are down, so the client has to detect only the coordinator's own outage. All SDKs follow the rule in
 // docs/reference/errors.md.
 
-const (
-	// outageAfter is how long the coordinator must be silent before calls give up. A failover or a restart is shorter.
-	outageAfter = 5 * time.Second
-	// A node may hold an attempt for failFastHold, so a healthy one responds within failFastAttempt.
-	failFastHold    = 2 * time.Second
-	failFastAttempt = 3 * time.Second
-	probeInterval   = time.Second
-)
-
-// breaker tracks the attempts that have failed since the coordinator last responded.
-type breaker struct {
-	mu          sync.Mutex
-	silentSince time.Time // zero if none has
-	failedAt    time.Time
-	respondedAt time.Time
-	probedAt    time.Time
-	lastError   string
-}
-
-func (b *breaker) open() bool {
-	return !b.silentSince.IsZero() && b.failedAt.Sub(b.silentSince) >= outageAfter
-}
-
-// admit returns an error during a known outage, unless this attempt is its probe.
-func (b *breaker) admit() error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if !b.open() {
-		return nil
-	}
-	probing := b.probedAt.After(b.failedAt) && time.Since(b.probedAt) < failFastAttempt+probeInterval // else it was canceled
-	if probing || time.Since(b.failedAt) < probeInterval {
-		return coordinatorDown(b.lastError)
-	}
-	b.probedAt = time.Now()
-	return nil
-}
-
-func (b *breaker) responded() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.silentSince = time.Time{}
-	b.respondedAt = time.Now()
-}
-
-// failed records an attempt without a response, and reports whether the outage is known. It spans calls, since
-// each may have a deadline that is shorter than outageAfter.
-func (b *breaker) failed(began time.Time, err error) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	unrelated := !b.open() && began.Sub(b.failedAt) > outageAfter
-	if b.silentSince.IsZero() || unrelated {
-		b.silentSince = began
-	}
-	if b.respondedAt.After(b.silentSince) {
-		b.silentSince = b.respondedAt
-	}
-	b.failedAt = time.Now()
-	b.lastError = err.Error()
-	return b.open()
-}
+// failFastHold is how long a node may hold an attempt.
+const failFastHold = throttle.AttemptTimeout - time.Second
 
 func coordinatorDown(last string) *Error {
 	return &Error{
 		Status: http.StatusServiceUnavailable, Reason: "NOT_READY", Details: map[string]string{"cause": "coordinator_down"},
-		Message: fmt.Sprintf("the coordinator has not responded for %v; last: %s", outageAfter, last),
+		Message: fmt.Sprintf("the coordinator has not responded for %v; last: %s", throttle.OutageAfter, last),
 		Hint:    "retry later; this call has committed nothing",
 	}
 }
@@ -124,14 +65,14 @@ func (f *fastRequest) send(ctx context.Context) (*submitted, error) {
 // attempt sends the request once. after is the minimum backoff, and is negative if the error is final.
 func (f *fastRequest) attempt(ctx context.Context) (got *submitted, after time.Duration, err error) {
 	r, err := f.c.newRequest(ctx, f.id, http.MethodPost, f.path, f.body)
-	if err == nil {
-		err = f.c.breaker.admit()
-	}
 	if err != nil {
 		return nil, -1, err
 	}
+	if last := f.c.breaker.Admit(); last != nil {
+		return nil, -1, coordinatorDown(last.Error())
+	}
 	r.Wait = min(failFastHold, keyWait(ctx))
-	within, cancel := context.WithTimeout(ctx, failFastAttempt)
+	within, cancel := context.WithTimeout(ctx, throttle.AttemptTimeout)
 	defer cancel()
 	began := time.Now()
 	got = new(submitted)
@@ -141,10 +82,10 @@ func (f *fastRequest) attempt(ctx context.Context) (got *submitted, after time.D
 	f.arrived = f.arrived || err == nil || r.MaybeTaken() || isRejection && !rejected.answer().Untaken()
 	switch {
 	case err == nil, isRejection && rejected.Status < http.StatusInternalServerError:
-		f.c.breaker.responded()
+		f.c.breaker.Responded()
 		f.heardAt = time.Now()
 	case after < 0, errors.Is(ctx.Err(), context.Canceled): // says nothing about the coordinator
-	case f.c.breaker.failed(began, err), time.Since(f.heardAt) >= outageAfter:
+	case f.c.breaker.Failed(began, err), time.Since(f.heardAt) >= throttle.OutageAfter:
 		return nil, -1, coordinatorDown(err.Error())
 	}
 	if isRejection && after >= 0 {

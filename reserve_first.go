@@ -6,16 +6,22 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"net/http"
+	"strings"
 	"time"
+
+	"github.com/assent-tx/assent/internal/sdk/poollimit"
 )
 
 // This file is a local commit that submits before its local transaction begins:
 //
-//	take a slot --> submit --> take a connection --> free the slot --> the function --> run the mark --> as in local.go
+//	take a slot --> submit --> take a connection --> free the slot --> the function --> run the mark --> as in local_commit.go
 //
-// With an order key, a further request precedes the mark; see reserve_first_order.go.
+// With an order key, a further request precedes the mark; see message_order.go.
 //
 // The function may fail after the submission, so every failure before the mark releases the other services.
+
+const defaultReserveFirstLimit = 128
 
 // defaultIdleTimeout applies if a response reports no idle timeout, as a Recorder's does not.
 const defaultIdleTimeout = 10 * time.Second
@@ -133,11 +139,11 @@ type firstCall struct {
 
 // markWork is like localCall.mark. cancelBegin ends ctx.
 func (l *firstCall) markWork(ctx context.Context) (*Transaction, error) {
-	slot, err := l.c.reserveLimits.of(l.work.Service).take(ctx)
-	if err != nil {
-		return nil, err
+	slot, blockers := l.c.reserveLimits.Take(ctx, l.work.Service)
+	if slot == nil {
+		return nil, fmt.Errorf("assent: nothing was submitted: %w", l.noSlot(ctx, blockers))
 	}
-	defer slot.free()
+	defer slot.Free()
 	got, err := l.submit(ctx)
 	if err != nil {
 		return nil, err
@@ -146,7 +152,7 @@ func (l *firstCall) markWork(ctx context.Context) (*Transaction, error) {
 	if !l.undecided {
 		return t, t.err()
 	}
-	slot.keep(l.allowed)
+	slot.Keep(l.allowed)
 
 	marked := false
 	defer func() { // also if the function panics
@@ -157,12 +163,24 @@ func (l *firstCall) markWork(ctx context.Context) (*Transaction, error) {
 	if err := l.begin(ctx, slot); err != nil {
 		return nil, err
 	}
-	slot.connected()
+	slot.Connected()
 	if err := l.runWork(ctx, got); err != nil {
 		return nil, err
 	}
 	marked = true
 	return t, nil
+}
+
+// noSlot returns the error of a call whose context has ended before its submission.
+func (l *firstCall) noSlot(ctx context.Context, blockers int) error {
+	if blockers == 0 || !errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return ended(ctx)
+	}
+	return fmt.Errorf("%w; %w", ended(ctx), &Error{
+		Status: http.StatusTooManyRequests, Reason: ReasonOverloaded, Details: map[string]string{"cause": "reserve_first_limit"},
+		Message: fmt.Sprintf("%d earlier calls lack a connection, and Config.ReserveFirstLimit is %d", blockers, l.c.reserveLimits.Size),
+		Hint:    "send fewer calls, or find out what holds the pool's connections",
+	})
 }
 
 // timeForMark returns how long after this response the coordinator runs the check by itself.
@@ -178,12 +196,12 @@ func (s *submitted) timeForMark(requestedIdle time.Duration) time.Duration {
 
 // begin takes a connection, and calls cancelBegin if that takes too long. The last quarter of the time is left for the
 // function. Otherwise a pool that is behind would give each connection to a call that is about to expire.
-func (l *firstCall) begin(ctx context.Context, slot *slot) error {
+func (l *firstCall) begin(ctx context.Context, slot *poollimit.Slot) error {
 	wait := l.allowed * 3 / 4
 	timer := time.AfterFunc(wait, l.cancelBegin)
 	defer timer.Stop()
 	var local LocalTx
-	err := slot.inTurn(ctx, func() (err error) {
+	err := slot.InTurn(ctx, func() (err error) {
 		local, err = l.work.Begin(ctx)
 		return err
 	})
@@ -223,6 +241,120 @@ func (l *firstCall) adopt(local LocalTx) error {
 		return errors.New("the submission is already sent: set Service, Locks and IdleTimeout in the LocalWork, not in its LocalTx")
 	case local.savepoint:
 		return errors.New("a nested transaction cannot decide: LocalWork.Begin must begin an outermost one")
+	}
+	return nil
+}
+
+// A function that rolls back may go on writing in a new transaction, which the mark would accept. So the call leaves a
+// trace in the transaction before the function runs, and requires that trace before the mark. On MySQL the trace is a
+// savepoint. On PostgreSQL it is a local setting, because a savepoint would cost a subtransaction and forbid SET TRANSACTION.
+
+const (
+	setTrace     = `SET LOCAL assent.begun = 1`
+	requireTrace = `SELECT 1 / length(coalesce(current_setting('assent.begun', true), ''))`
+	traceMissing = "22012" // division by zero
+)
+
+var errEndedEarly = errors.New(
+	"the local transaction has ended early, as when the function commits, rolls back, runs RESET ALL or ignores a deadlock")
+
+// functionError is an error that the application's function has returned.
+type functionError struct{ error }
+
+// runWork runs the function, and then the mark.
+func (l *firstCall) runWork(ctx context.Context, got *submitted) error {
+	onPostgreSQL, known := markDialect(got.Mark.SQL)
+	if !known && l.local.Query != nil {
+		onPostgreSQL = l.onPostgreSQL(ctx)
+	}
+	// MySQL's mark requires assent_begun only if autocommit is off, so that savepoint cannot serve as the trace.
+	before, mark := []string{`SAVEPOINT assent_begun`, setSubmitted}, l.markOnMySQL
+	if onPostgreSQL {
+		before, mark = []string{setTrace}, l.markOnPostgreSQL
+	}
+	if err := l.execAll(ctx, before); err != nil {
+		return fmt.Errorf("begin the local transaction: %w", err)
+	}
+	if err := l.callBeforeCommit(ctx, got); err != nil {
+		return &functionError{err}
+	}
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	if l.orderLater && known && !got.Mark.NeedsOrder {
+		l.c.unordered.warn()
+	}
+	return mark(ctx, got)
+}
+
+func (l *firstCall) markOnPostgreSQL(ctx context.Context, got *submitted) error {
+	checks := []string{requireTrace, checkDeferred}
+	if l.local.Query == nil { // leaves the deferred constraints to COMMIT
+		checks = []string{requireTrace}
+	}
+	if !got.Mark.NeedsOrder {
+		return l.execOnPostgreSQL(ctx, append(checks, got.Mark.SQL)...)
+	}
+	if err := l.execOnPostgreSQL(ctx, checks...); err != nil { // a deferred constraint can wait for another transaction
+		return err
+	}
+	if err := l.order(ctx); err != nil {
+		return err
+	}
+	return l.execOnPostgreSQL(ctx, got.Mark.SQL)
+}
+
+// execOnPostgreSQL runs statements that follow the function, and explains their failure.
+func (l *firstCall) execOnPostgreSQL(ctx context.Context, statements ...string) error {
+	if l.local.Query != nil && l.local.ownExec != nil { // the drivers of the built-in adapters take several statements in one round trip
+		statements = []string{strings.Join(statements, "; ")}
+	}
+	err := l.execAll(ctx, statements)
+	if err == nil {
+		return nil
+	}
+	switch state := sqlState(err); {
+	case state == traceMissing, state == "" && ctx.Err() == nil: // the driver knows that it has ended, or has lost the connection
+		return fmt.Errorf("%w: %w", errEndedEarly, err)
+	case state == "25P02":
+		return fmt.Errorf("%w: %w", errIgnoredByFunction, err)
+	case state == "AS011":
+		return fmt.Errorf("the function wrote nothing to the database: check that it writes through the given transaction, not the pool, "+
+			"and that its write matched a row; use Submit only if there is no local work: %w", err)
+	case strings.HasPrefix(state, "23"):
+		return fmt.Errorf("check the deferred constraints: %w", err)
+	}
+	return l.markFailed(err)
+}
+
+func (l *firstCall) markOnMySQL(ctx context.Context, got *submitted) error {
+	if err := l.local.Exec(ctx, releaseSubmitted); err != nil {
+		return fmt.Errorf("%w: %w", errEndedEarly, err)
+	}
+	if got.Mark.NeedsOrder {
+		if err := l.order(ctx); err != nil {
+			return err
+		}
+	}
+	if err := l.local.Exec(ctx, got.Mark.SQL); err != nil {
+		return l.markFailed(err)
+	}
+	return nil
+}
+
+// markFailed also looks at the time, because a late mark can get a serialization failure in place of AS012.
+func (l *firstCall) markFailed(err error) error {
+	if sqlState(err) == "AS012" || time.Since(l.readyAt) >= l.allowed {
+		return l.tooSlow(err)
+	}
+	return fmt.Errorf("run the mark for the database of service %q: %w", l.work.Service, err)
+}
+
+func (l *firstCall) execAll(ctx context.Context, statements []string) error {
+	for _, statement := range statements {
+		if err := l.local.Exec(ctx, statement); err != nil {
+			return err
+		}
 	}
 	return nil
 }

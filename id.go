@@ -1,6 +1,7 @@
 package assent
 
 import (
+	"crypto/rand"
 	"encoding/binary"
 	"encoding/hex"
 	"strconv"
@@ -10,6 +11,20 @@ import (
 
 	"github.com/assent-tx/assent/discovery"
 )
+
+// NewID returns a new transaction id: a UUIDv7 with the current time.
+func NewID() string {
+	var b [16]byte
+	_, _ = rand.Read(b[6:]) // never returns an error; it crashes the process instead
+	ms := uint64(time.Now().UnixMilli())
+	for i := range 6 {
+		b[i] = byte(ms >> (40 - 8*i))
+	}
+	b[6] = b[6]&0x0f | 0x70
+	b[8] = b[8]&0x3f | 0x80
+	h := hex.EncodeToString(b[:])
+	return h[:8] + "-" + h[8:12] + "-" + h[12:16] + "-" + h[16:20] + "-" + h[20:]
+}
 
 // Each shard of a coordinator validates ids against its own time, and the local clock may be wrong.
 // The client therefore stamps new ids with the time of their home shard, as last reported.

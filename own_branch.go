@@ -1,6 +1,7 @@
 package assent
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"encoding/json"
@@ -8,6 +9,9 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+	"time"
+
+	"github.com/assent-tx/assent/internal/sdk/poollimit"
 )
 
 // OwnDatabase is the application's own PostgreSQL or MySQL database, whose local transactions can be branches of a
@@ -203,4 +207,45 @@ func sqlState(err error) string {
 		return match[1]
 	}
 	return ""
+}
+
+// connect waits for an own branch's connection for as long as the transaction is active; see Config.PoolTimeouts.
+func (tx *Tx) connect(ctx context.Context, db *sql.DB, mayHoldKeys bool) (conn *sql.Conn, release func(), err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if tx.c.poolTimeouts {
+		tx.poolWaits.Add(1)
+		defer tx.poolWaits.Add(-1)
+	} else {
+		defer time.AfterFunc(watchInterval, func() {
+			tx.watch(ctx)
+			cancel()
+		}).Stop()
+	}
+	releaseSlot, err := poollimit.TakeOwnSlot(ctx, db, mayHoldKeys)
+	if err == nil {
+		if conn, err = db.Conn(ctx); err == nil {
+			return conn, func() { _ = conn.Close(); releaseSlot() }, nil
+		}
+		releaseSlot()
+	}
+	return nil, nil, fmt.Errorf("wait for a connection: %w", cmp.Or(tx.err(), err))
+}
+
+// watch returns when ctx ends, or once it has recorded that the transaction is no longer active.
+func (tx *Tx) watch(ctx context.Context) {
+	for {
+		// Another identity gets NOT_OWNER until the transaction has aborted.
+		switch t, err := tx.c.Get(ctx, tx.id); {
+		case forgotten(err):
+			tx.end(err)
+		case err == nil && t.Aborted():
+			tx.end(tx.abortIn(t))
+		case err == nil && t.State != "active":
+			tx.end(fmt.Errorf("transaction %s accepts no more steps: it is %q", tx.id, t.State))
+		}
+		if tx.err() != nil || !sleep(ctx, watchInterval) {
+			return
+		}
+	}
 }

@@ -402,7 +402,7 @@ func (l *localCall) send(ctx context.Context, body *submitBody, keys []home.Key)
 	}
 	fast := &fastRequest{c: l.c, id: body.ID, path: submitPath, body: body, done: (*submitted).markedOrDecided}
 	if got, err = fast.send(ctx); err == nil {
-		l.c.retries.earn()
+		l.c.retries.Earn()
 		got, err = l.c.acceptResponse(body, keys, got)
 	}
 	return got, fast.arrived, err

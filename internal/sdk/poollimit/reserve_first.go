@@ -1,11 +1,8 @@
-package assent
+package poollimit
 
 import (
 	"container/list"
 	"context"
-	"errors"
-	"fmt"
-	"net/http"
 	"sync"
 	"time"
 )
@@ -24,7 +21,6 @@ import (
 //     waiters get only the slots that no other waiter needs, newest first.
 
 const (
-	defaultReserveFirstLimit = 128
 	// slowSubmission is the interval at which a submission without a response is tested for being stuck.
 	slowSubmission = 250 * time.Millisecond
 	// maxPoolWaiters bounds the calls that wait inside the pool. The others queue in order of arrival. database/sql gives
@@ -34,18 +30,10 @@ const (
 	slotsPerPoolWaiter = 32
 )
 
-// reserveLimits has a reserveLimit for each deciding service.
-type reserveLimits struct {
-	size      int
+// ReserveLimits has a reserveLimit for each deciding service.
+type ReserveLimits struct {
+	Size      int
 	byService sync.Map
-}
-
-func (r *reserveLimits) of(service string) *reserveLimit {
-	limit, ok := r.byService.Load(service)
-	if !ok {
-		limit, _ = r.byService.LoadOrStore(service, &reserveLimit{size: r.size, current: r.size})
-	}
-	return limit.(*reserveLimit) //nolint:forcetypeassert // the map has nothing else
 }
 
 type reserveLimit struct {
@@ -54,7 +42,7 @@ type reserveLimit struct {
 	mu         sync.Mutex
 	current    int // the limit that applies now, from 1 to size
 	counted    int
-	waiting    list.List // of *slot, oldest first; empty unless counted >= current
+	waiting    list.List // of *Slot, oldest first; empty unless counted >= current
 	late       list.List // like waiting, from which its slots come
 	newestNext bool
 	inPool     int
@@ -69,8 +57,8 @@ type reserveLimit struct {
 	stuckAt    time.Time // when a submission was last found stuck
 }
 
-// slot is one call's share of a reserveLimit.
-type slot struct {
+// Slot is one call's share of a reserveLimit.
+type Slot struct {
 	limit   *reserveLimit
 	granted chan struct{}
 	number  int64
@@ -91,13 +79,19 @@ type slot struct {
 	targetWait time.Duration
 }
 
-// take waits for a slot. The caller must free it.
-func (l *reserveLimit) take(ctx context.Context) (*slot, error) {
+// Take waits for a slot, which the caller must free. If ctx ends first, the slot is nil, and blockers is the number of
+// calls that have kept this one waiting.
+func (r *ReserveLimits) Take(ctx context.Context, service string) (_ *Slot, blockers int) {
+	limit, ok := r.byService.Load(service)
+	if !ok {
+		limit, _ = r.byService.LoadOrStore(service, &reserveLimit{size: r.Size, current: r.Size})
+	}
+	l := limit.(*reserveLimit) //nolint:forcetypeassert // the map has nothing else
 	var late <-chan time.Time
 	if deadline, ok := ctx.Deadline(); ok {
 		late = time.After(time.Until(deadline)/4*3 + time.Nanosecond) // with exactly a quarter left, it still competes for a slot
 	}
-	s := &slot{limit: l, granted: make(chan struct{})}
+	s := &Slot{limit: l, granted: make(chan struct{})}
 	l.mu.Lock()
 	queue := &l.waiting
 	waiter := queue.PushBack(s)
@@ -120,34 +114,22 @@ func (l *reserveLimit) take(ctx context.Context) (*slot, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if ctx.Err() != nil {
-		err := ended(ctx)
 		if !s.counted {
 			queue.Remove(waiter)
-			if errors.Is(err, context.DeadlineExceeded) {
-				err = fmt.Errorf("%w; %w", err, l.overloaded())
-			}
+			blockers = l.counted
 		}
 		s.count(false)
-		return nil, fmt.Errorf("assent: nothing was submitted: %w", err)
+		return nil, blockers
 	}
 	l.submitted++
 	s.number = l.submitted
 	s.takenAt, s.slow = time.Now(), time.AfterFunc(slowSubmission, s.freeIfStuck)
-	return s, nil
-}
-
-// overloaded returns the rejection of a call that has got no slot before its deadline. It requires mu.
-func (l *reserveLimit) overloaded() *Error {
-	return &Error{
-		Status: http.StatusTooManyRequests, Reason: ReasonOverloaded, Details: map[string]string{"cause": "reserve_first_limit"},
-		Message: fmt.Sprintf("%d earlier calls lack a connection, and Config.ReserveFirstLimit is %d", l.counted, l.size),
-		Hint:    "send fewer calls, or find out what holds the pool's connections",
-	}
+	return s, 0
 }
 
 // freeIfStuck runs every slowSubmission until the submission has its response or has freed its slot. Age alone does not
 // show that it is stuck: if all calls are slow, further submissions would only join the queue.
-func (s *slot) freeIfStuck() {
+func (s *Slot) freeIfStuck() {
 	l := s.limit
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -177,7 +159,7 @@ func (l *reserveLimit) grant() {
 			next = l.waiting.Back()
 		}
 		l.newestNext = !l.newestNext
-		s := queue.Remove(next).(*slot) //nolint:forcetypeassert // the list has nothing else
+		s := queue.Remove(next).(*Slot) //nolint:forcetypeassert // the list has nothing else
 		s.counted = true
 		l.counted++
 		close(s.granted)
@@ -185,7 +167,7 @@ func (l *reserveLimit) grant() {
 }
 
 // count sets whether s counts against the limit. It requires limit.mu.
-func (s *slot) count(counted bool) {
+func (s *Slot) count(counted bool) {
 	switch {
 	case counted && !s.counted:
 		s.limit.counted++
@@ -196,8 +178,8 @@ func (s *slot) count(counted bool) {
 	s.limit.grant()
 }
 
-// keep makes a call that has its mark count until connected or free. The call has the allowed time to commit.
-func (s *slot) keep(allowed time.Duration) {
+// Keep makes a call that has its mark count until Connected or Free. The call has the allowed time to commit.
+func (s *Slot) Keep(allowed time.Duration) {
 	l := s.limit
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -209,9 +191,9 @@ func (s *slot) keep(allowed time.Duration) {
 	s.respond(true)
 }
 
-// connected frees the slot of a call that has got its connection. After a long wait, the limit becomes the number of
+// Connected frees the slot of a call that has got its connection. After a long wait, the limit becomes the number of
 // calls that the pool serves within the target.
-func (s *slot) connected() {
+func (s *Slot) Connected() {
 	l := s.limit
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -224,22 +206,22 @@ func (s *slot) connected() {
 	s.respond(false)
 }
 
-// free may be called more than once.
-func (s *slot) free() {
+// Free may be called more than once.
+func (s *Slot) Free() {
 	s.limit.mu.Lock()
 	defer s.limit.mu.Unlock()
 	s.respond(false)
 }
 
 // respond requires limit.mu.
-func (s *slot) respond(counted bool) {
+func (s *Slot) respond(counted bool) {
 	s.slow.Stop()
 	s.responded = true
 	s.count(counted)
 }
 
-// inTurn calls connect when the call may wait inside the pool, unless ctx ends first.
-func (s *slot) inTurn(ctx context.Context, connect func() error) error {
+// InTurn calls connect when the call may wait inside the pool, unless ctx ends first.
+func (s *Slot) InTurn(ctx context.Context, connect func() error) error {
 	l, turn := s.limit, make(chan struct{})
 	l.mu.Lock()
 	queued := l.beforePool.PushBack(turn)

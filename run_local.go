@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/assent-tx/assent/internal/sdk/txcounter"
 )
 
 // RunLocal calls f, and then commits like Commit. f does its work in the local transaction, and any code that gets f's
@@ -57,7 +59,7 @@ type additionsKey struct{}
 // lowers the count however it is made. A rollback can undo only the latest calls, so a count of n means that exactly
 // the first n calls have survived.
 type additions struct {
-	counter       transactionalCounter
+	counter       txcounter.Counter
 	reservedFirst bool        // the call is ReserveFirst, which never allows Add
 	running       atomic.Bool // a function of the application is running in the local transaction
 
@@ -79,15 +81,6 @@ func inLocalTransaction(ctx context.Context) bool {
 	return ok && a.running.Load()
 }
 
-// transactionalCounter is a number that is part of the local transaction. docs/internals/savepoints.md explains both
-// kinds. A method fails if begin has been undone.
-type transactionalCounter interface {
-	begin(context.Context) error
-	// increment and end return the number that they have found.
-	increment(context.Context) (int, error)
-	end(context.Context) (int, error)
-}
-
 // collect calls f, and appends the operations that survive to the submission. Unless it succeeds, it rolls back.
 func (l *localCall) collect(ctx context.Context, f func(context.Context) error) error {
 	collected := false
@@ -104,11 +97,8 @@ func (l *localCall) collect(ctx context.Context, f func(context.Context) error) 
 		return errors.New("assent: RunLocal needs a LocalTx with Query")
 	}
 	a := l.added
-	a.counter = mysqlCounter{&l.local}
-	if l.onPostgreSQL(ctx) {
-		a.counter = newPostgresCounter(&l.local)
-	}
-	if err := a.counter.begin(ctx); err != nil {
+	a.counter = txcounter.New(txcounter.Tx{Exec: l.local.Exec, Query: l.local.Query}, l.onPostgreSQL(ctx))
+	if err := a.counter.Begin(ctx); err != nil {
 		return fmt.Errorf("assent: count the operations in the local transaction: %w", err)
 	}
 	a.open = true
@@ -122,7 +112,7 @@ func (l *localCall) collect(ctx context.Context, f func(context.Context) error) 
 	if err := a.close(); err != nil {
 		return err
 	}
-	if err := a.dropUndone(a.counter.end(ctx)); err != nil {
+	if err := a.dropUndone(a.counter.End(ctx)); err != nil {
 		return err
 	}
 	l.submission.Operations = slices.Concat(l.submission.Operations, slices.Concat(a.calls...))
@@ -146,7 +136,7 @@ func (a *additions) add(ctx context.Context, operations []Operation) error {
 		}
 		op.Payload, op.Locks, op.After = json.RawMessage(payload), slices.Clone(op.Locks), slices.Clone(op.After)
 	}
-	if err := a.dropUndone(a.counter.increment(ctx)); err != nil {
+	if err := a.dropUndone(a.counter.Increment(ctx)); err != nil {
 		return err
 	}
 	a.calls = append(a.calls, operations)
@@ -156,7 +146,7 @@ func (a *additions) add(ctx context.Context, operations []Operation) error {
 // dropUndone takes the results of a counter's method, and removes the calls that the database no longer counts.
 func (a *additions) dropUndone(count int, err error) error {
 	if err == nil && (count < 0 || count > len(a.calls)) {
-		err = errLostCount
+		err = txcounter.ErrLost
 	}
 	if err != nil {
 		return fmt.Errorf("assent: count the operations in the local transaction: %w", err)
