@@ -82,12 +82,7 @@
 // # Source layout
 //
 // This package has the public types, and runs the service's work. Assent's internal/protocol/outcome decides each transition.
-//
-//	prepare.go, finish.go                votes and decisions
-//	execute.go, open*.go, suspend.go     branches that stay open between calls
-//	action*.go, mark.go, inbox.go        actions, the outbox and the inbox
-//	agent.go, deprecated.go              what only agents use
-//	http*.go, regist*.go                 the HTTP binding and registration
+// Start with prepare.go and finish.go, which have the votes and the decisions.
 //
 // The mechanics are in packages under internal, which never import this one:
 //

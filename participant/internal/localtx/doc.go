@@ -4,6 +4,5 @@
 //	                                               ▲                  │
 //	                                               └───── Retry ◄─────┘
 //
-// primary.go avoids broken connections and standbys, and idle.go has the server end the transactions of a frozen
-// process. The package does not read or write outcome rows.
+// Start with transact.go. The package does not read or write outcome rows.
 package localtx

@@ -3,6 +3,5 @@
 //
 //	Put (within Retry) ──► Instance.Renew or Get, repeatedly ──► Instance.Deregister
 //
-// service.go and instance.go send the requests. rejection.go classifies their errors: whether to retry, to omit
-// fields for an older coordinator, or to give up.
+// Start with service.go.
 package registry

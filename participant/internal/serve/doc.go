@@ -2,6 +2,5 @@
 //
 //	request ──► CheckCaller ──► ReadBody ──► CheckSignature ──► CheckSubject ──► (the resource) ──► Reply or Fail
 //
-// auth.go authenticates the coordinator, json.go reads bodies and writes responses, and batch.go turns a batch into
-// single requests. joined.go is the response writer of participant.Middleware.
+// Start with auth.go, which authenticates the coordinator.
 package serve
