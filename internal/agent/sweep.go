@@ -53,7 +53,11 @@ func (a *Agent) Sweep(ctx context.Context) error {
 	seen, warned := map[string]int{}, map[string]bool{}
 	var errs []error
 	for _, b := range branches {
-		age := now.Sub(time.UnixMilli(b.SinceMs))
+		var age time.Duration
+		dated := b.SinceMs != 0 // an XA branch has no date if it was rolled back during the listing
+		if dated {
+			age = now.Sub(time.UnixMilli(b.SinceMs))
+		}
 		oldest = max(oldest, age)
 		key := fmt.Sprintf("%s/%d", b.Transaction, b.Branch)
 		if age >= a.settings.WarnAfter {
@@ -63,7 +67,7 @@ func (a *Agent) Sweep(ctx context.Context) error {
 					"transaction", b.Transaction, "branch", b.Branch, "age", age.Round(time.Second))
 			}
 		}
-		if age < a.settings.OrphanAfter {
+		if dated && age < a.settings.OrphanAfter {
 			continue
 		}
 		seen[key] = a.suspect[key] + 1
