@@ -61,7 +61,9 @@ type Forgetter struct {
 type shardCleanup struct {
 	seen Watermark // the highest received
 	done string    // the id up to which records have been deleted, or UnknownProgress
-	// rewinds counts the calls of rewind, so that a round which was running during a rewind leaves done unchanged.
+	// reopened is the lowest id that Reopen has received, or "". It lowers done only between rounds, and once done is known.
+	reopened string
+	// rewinds counts the resets of done, so that a round which was running during a reset leaves done unchanged.
 	rewinds   int
 	lastRound time.Time
 
@@ -110,16 +112,12 @@ func (f *Forgetter) ObserveWatermark(h protocol.Home, w Watermark, verified stri
 	if verified != f.verified {
 		f.verified = verified
 		for _, s := range f.shards {
-			s.rewind(UnknownProgress) // another server may still have those records
+			s.done = UnknownProgress // another server may still have those records
+			s.rewinds++
 			s.lastRound = time.Time{}
 		}
 		f.wakeUp()
 	}
-}
-
-func (s *shardCleanup) rewind(to string) {
-	s.done = to
-	s.rewinds++
 }
 
 // VerifiedRun returns the only run of the database server during which records may be deleted. During any other run,
@@ -143,8 +141,8 @@ func (f *Forgetter) Covers(h protocol.Home, transaction string) bool {
 func (f *Forgetter) Reopen(h protocol.Home, transaction string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if s := f.shards[h]; s != nil && s.done != UnknownProgress && transaction < s.done {
-		s.rewind(transaction)
+	if s := f.shards[h]; s != nil && (s.reopened == "" || transaction < s.reopened) {
+		s.reopened = transaction
 	}
 }
 
@@ -194,6 +192,9 @@ func (f *Forgetter) due() (due []protocol.Home) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for h, s := range f.shards {
+		if s.reopened != "" && s.done != UnknownProgress {
+			s.done, s.reopened = min(s.done, s.reopened), ""
+		}
 		switch {
 		case s.done != UnknownProgress && s.done >= s.seen.Below && s.err == nil:
 		case time.Since(s.lastRound) >= f.pause(s):
