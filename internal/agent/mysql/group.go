@@ -253,8 +253,7 @@ func (tx *groupTx) checkEngines(ctx context.Context, operations []*operation) er
 }
 
 // Commit implements sqlagent.GroupTx. If a trigger or function has changed a setting, later calls may have run under
-// that setting. Commit then fails, so that all calls run again alone. The same applies to a write that cannot be
-// undone, which is reported when its call runs alone.
+// that setting. Commit then fails, so that all calls run again alone.
 func (tx *groupTx) Commit(ctx context.Context, closing []agentlink.Statement) error {
 	s := tx.session
 	if tx.begin != "" { // no call has run
@@ -273,8 +272,10 @@ func (tx *groupTx) Commit(ctx context.Context, closing []agentlink.Statement) er
 	// was a closing statement that failed, the second attempt fails too.
 	killed := s.tainted
 	s.tainted = false
-	if _, err := s.inspect(ctx, false); s.tainted {
-		return cmp.Or(err, errors.New("the work has changed the session, or written outside the transaction"))
+	if irreversible, err := s.inspect(ctx, false); irreversible {
+		return tx.worker.reportIrreversible()
+	} else if s.tainted {
+		return cmp.Or(err, errors.New("the work has changed the session"))
 	}
 	s.tainted = killed
 	return s.exec(ctx, text.String())

@@ -144,14 +144,7 @@ func (w *worker) run(ctx context.Context, s *session, b *participant.Branch, ope
 	defer cancel()
 	switch irreversible, err := s.inspect(detached, failure != nil); {
 	case irreversible:
-		w.engines.reset() // a table may have been altered
-		w.irreversible.Inc()
-		w.log.Error("a branch wrote to a table that cannot be rolled back: it votes no, but that write remains; "+
-			"repair the data and convert the table to InnoDB",
-			"transaction", b.Transaction, "branch", b.Number)
-		return nil, sqlagent.Reject(sqlagent.ClassStatement, "the branch wrote to a table that cannot be rolled back, such as a MyISAM table, "+
-			"probably through a trigger, view or stored function. That write remains although the transaction aborts: "+
-			"repair the data and convert the table to InnoDB")
+		return nil, w.reportIrreversible("transaction", b.Transaction, "branch", b.Number)
 	case hasCode(err, codeEngineUnsupported): // only the SDK's rollback can detect and log such a write
 		return nil, sqlagent.Reject(sqlagent.ClassStatement,
 			"the branch read or wrote an Aria table, which cannot take part in an XA transaction. "+
@@ -161,6 +154,14 @@ func (w *worker) run(ctx context.Context, s *session, b *participant.Branch, ope
 	default:
 		return results, err
 	}
+}
+
+func (w *worker) reportIrreversible(logArgs ...any) error {
+	w.engines.reset() // a table may have been altered
+	w.irreversible.Inc()
+	w.log.Error("a branch wrote to a table that cannot be rolled back: it votes no, but that write remains; "+
+		"repair the data and convert the table to InnoDB", logArgs...)
+	return sqlagent.ErrIrreversible
 }
 
 func (w *worker) checkEngines(ctx context.Context, s *session, operations []*operation) error {

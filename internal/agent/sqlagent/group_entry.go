@@ -123,7 +123,7 @@ func (r *Reservations) takeTurn(m *member) (release func(), taken bool) {
 
 // afterGroup calls ordinary for a call that its group has not committed.
 func (r *Reservations) afterGroup(ctx context.Context, m *member, ordinary func(context.Context)) {
-	exit := &groupExit{postponed: m.postponed, heldUp: m.heldUp}
+	exit := &groupExit{postponed: m.postponed, heldUp: m.heldUp, irreversible: m.irreversible}
 	exit.blockedOn.Store(m.blockedOn)
 	defer func() {
 		if unused := exit.blockedOn.Swap(nil); unused != nil {
@@ -135,9 +135,10 @@ func (r *Reservations) afterGroup(ctx context.Context, m *member, ordinary func(
 
 // groupExit is why a call has left its group.
 type groupExit struct {
-	postponed bool
-	heldUp    bool
-	blockedOn atomic.Pointer[blockage] // whichever goroutine swaps the blockage out must unblock it
+	postponed    bool
+	heldUp       bool
+	irreversible bool
+	blockedOn    atomic.Pointer[blockage] // whichever goroutine swaps the blockage out must unblock it
 }
 
 type groupExitKey struct{}
@@ -147,7 +148,7 @@ type groupExitKey struct{}
 func (m *member) resume(ctx context.Context) bool {
 	exit, left := ctx.Value(groupExitKey{}).(*groupExit)
 	if left {
-		m.heldUp, m.blockedOn = exit.heldUp, exit.blockedOn.Swap(nil)
+		m.heldUp, m.irreversible, m.blockedOn = exit.heldUp, exit.irreversible, exit.blockedOn.Swap(nil)
 	}
 	return left && !exit.postponed
 }

@@ -99,6 +99,9 @@ func (r *Reservations) Prepare(ctx context.Context, c *participant.Call) (v part
 		// Report unfit only here, where the SDK has found that the branch has no earlier vote. An earlier vote would
 		// stand even if the file had changed.
 		results, err := []Result(nil), unfit
+		if irreversible, _ := ctx.Value(irreversibleKey{}).(bool); irreversible {
+			err = VoteFor(ErrIrreversible)
+		}
 		if err == nil {
 			err = r.awaitRows(ctx, tx, p.reserveSteps(c.OnePhase))
 		}
