@@ -184,7 +184,7 @@ func (tx *Tx) explainEnter(ctx context.Context, err error) error {
 			tx.end(err)
 		}
 	case "AS005", "42S02":
-		if assentTable.MatchString(err.Error()) {
+		if assentTable.MatchString(err.Error()) && !strings.Contains(err.Error(), "TABLES_INCOMPLETE") {
 			return fmt.Errorf("%w: %w", ErrTablesMissing, err)
 		}
 	case "42000": // on MySQL, no such procedure or no privilege

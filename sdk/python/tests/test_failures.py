@@ -249,6 +249,16 @@ def test_commit_hooks_wait_for_the_own_branch_unless_early(last, early, runs, en
     assert ("COMMIT_HOOKS_SKIPPED" in caplog.text) != runs
 
 
+def test_table_without_its_key_is_not_reported_as_missing(endpoints):
+    with temporary_database() as url, Agent("keyless-db", url, endpoints):
+        engine = create_engine(url)
+        with Client(endpoints, own=SQLAlchemy(engine, service="keyless-db")) as client:
+            query(url, "ALTER TABLE assent_outcome DROP CONSTRAINT assent_outcome_pkey")
+            with pytest.raises(UsageError, match=r"^TABLES_INCOMPLETE.*ADD PRIMARY KEY"):
+                client.run(pytest.fail)
+        engine.dispose()
+
+
 def test_missing_tables_are_named(endpoints):
     def instance():
         service = participant("dropped", SQLAlchemy(engine), endpoints)

@@ -89,6 +89,7 @@ export function isStatementError(error: unknown): boolean {
 
 export function lacksTables(error: unknown): boolean {
   const { sqlstate = "", message = "" } = serverError(error) ?? {};
+  if (message.includes("TABLES_INCOMPLETE")) return false;
   return ["42P01", "AS005"].includes(sqlstate) && /assent_(outcome|action|watermark|cluster)/.test(message);
 }
 

@@ -2,7 +2,7 @@ import type { IncomingMessage, ServerResponse } from "node:http";
 import { Api } from "./api.js";
 import { Branches, type Setup } from "./branches.js";
 import { type Database, once } from "./database.js";
-import { TablesMissing, UsageError } from "./errors.js";
+import { UsageError } from "./errors.js";
 import {
   type Action,
   type ActionOptions,
@@ -191,7 +191,7 @@ export class Participant<Db> {
       if (!(error instanceof HttpError)) {
         this.#service.report("cannot serve a call", error);
         return error instanceof UsageError
-          ? failure(error instanceof TablesMissing ? 503 : 500, error.message)
+          ? failure(/^TABLES_(MISSING|INCOMPLETE):/.test(error.message) ? 503 : 500, error.message)
           : failure(503, "the call failed: see the participant's log");
       }
       if (error.status === 401 && performance.now() - this.#deniedAt >= DENIAL_LOG_INTERVAL_MS) {

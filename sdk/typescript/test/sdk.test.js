@@ -441,6 +441,26 @@ test("dropped tables are reported, and not recreated", async (t) => {
   await assert.rejects(client.run({ locks: ["a"] }, assert.fail), missing);
 });
 
+test("a table without its key is not reported as missing", async (t) => {
+  const database = await createDatabase("SELECT");
+  const service = define("keyless", "/keyless", database.pool, () => {}).operation("a", z.any(), assert.fail);
+  cleanupsOf(t)(database.drop, () => service.close());
+  assert.equal((await fetch(`${server.url}/keyless/in-doubt`)).status, 200);
+  await database.pool.query("ALTER TABLE assent_outcome DROP CONSTRAINT assent_outcome_pkey");
+  const incomplete = /TABLES_INCOMPLETE.*ADD PRIMARY KEY/;
+  const client = new Assent({ endpoints: coordinator.url, own: fromPg(database.pool, { service: "shop-db" }) });
+  await assert.rejects(client.run({ locks: ["a"] }, assert.fail), misuse(incomplete));
+  const restarted = define("keyless", "/restarted", database.pool, () => {}).operation("a", z.any(), assert.fail);
+  try {
+    const response = await fetch(`${server.url}/restarted/in-doubt`);
+    assert.equal(response.status, 503);
+    assert.match(await response.text(), incomplete);
+    await assert.rejects(restarted.register(), misuse(incomplete));
+  } finally {
+    await restarted.close();
+  }
+});
+
 test("a restricted role is pointed to the command that prints its grants", async (t) => {
   const database = await createDatabase("SELECT", { options: "-c role=pg_monitor" });
   const service = define("restricted", "/restricted", database.pool).operation("a", z.any(), assert.fail);

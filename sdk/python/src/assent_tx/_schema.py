@@ -33,4 +33,4 @@ OUTDATED = (
 
 def tables_missing(error: BaseException) -> bool:
     state, message = server_error(error)
-    return state in ("42P01", "AS005") and any(table in message for table in TABLES)
+    return state in ("42P01", "AS005") and "TABLES_INCOMPLETE" not in message and any(t in message for t in TABLES)

@@ -86,7 +86,8 @@ final class Sql {
   }
 
   static boolean lacksTables(SQLException e) {
-    return String.valueOf(e.getSQLState()).matches("42P01|42S02|AS005") && TABLE.matcher(message(e)).find();
+    return String.valueOf(e.getSQLState()).matches("42P01|42S02|AS005") && TABLE.matcher(message(e)).find()
+        && !message(e).contains("TABLES_INCOMPLETE");
   }
 
   /** Returns whether a mark has failed because the database is not that of its agent. */

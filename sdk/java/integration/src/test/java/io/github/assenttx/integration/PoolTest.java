@@ -170,6 +170,18 @@ class PoolTest {
   }
 
   @Test
+  void tableWithoutItsKeyIsNotReportedAsMissing() throws Exception {
+    servers.database.query("CREATE SCHEMA keyless");
+    pool.setSchema("keyless");
+    try (Database database = Database.of(pool)) {
+      participant(database);
+      servers.database.query("ALTER TABLE keyless.assent_outcome DROP CONSTRAINT assent_outcome_pkey");
+      Assent client = servers.coordinator.client().own("shop-db", database).build();
+      failure(AssentException.class, "TABLES_INCOMPLETE", () -> client.run(tx -> {}));
+    }
+  }
+
+  @Test
   void roleThatCannotUpdateTheFunctionsStartsWithAWarning() throws Exception {
     Postgres database = servers.createDatabase("SELECT 1");
     assertEquals(0, warningsAtStart(database, "RESET ROLE"));
