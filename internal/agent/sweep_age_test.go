@@ -7,6 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -23,9 +24,7 @@ func TestSweepReportsNoAgeForAnUndatedBranch(t *testing.T) {
 	h := &holding{belongsTo: cluster}
 	a := open(t, h, srv.URL)
 	a.db = undated{h}
-	if err := a.Sweep(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	testkit.NoError(t, a.Sweep(t.Context()))
 	if oldest := testutil.ToFloat64(a.metrics.oldest); oldest != 0 || len(a.warned) != 0 {
 		t.Errorf("the oldest branch is %.0f s old, with %d warnings; want no age and no warning", oldest, len(a.warned))
 	}
