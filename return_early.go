@@ -1,6 +1,7 @@
 package assent
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"net/http"
@@ -51,12 +52,7 @@ func (b *backgroundChecks) close() {
 	b.running.Wait()
 }
 
-func (b *backgroundChecks) logger() *slog.Logger {
-	if b.log == nil {
-		return slog.Default()
-	}
-	return b.log
-}
+func (b *backgroundChecks) logger() *slog.Logger { return cmp.Or(b.log, slog.Default()) }
 
 // checkInBackground follows a successful COMMIT, and reports whether the caller may return.
 func (l *localCall) checkInBackground(ctx context.Context) bool {
