@@ -103,6 +103,17 @@ func level15State(t testing.TB) *State {
 	return s
 }
 
+// level16State has a local commit with a late ticket, the types of a gRPC action, and a declared rate.
+func level16State(t testing.TB) *State {
+	s := withEntry(t, New(0, 1), orderLaterOfEach()...)
+	s = withEntry(t, s, append(schemaOfEach(), rateOfEach()...)...)
+	bank := s.Service("bank")
+	if s.Get(testID(1)).Ticket == 0 || bank.Action("book").Descriptors == "" || bank.CallsPerSecond == 0 {
+		t.Fatalf("a record was ignored:\n%s", s)
+	}
+	return s
+}
+
 func TestLaterLevelsAreAppliedAsReleased(t *testing.T) {
 	for _, release := range []struct {
 		commit, file string // a golden file, and the git commit whose code wrote it
@@ -115,6 +126,7 @@ func TestLaterLevelsAreAppliedAsReleased(t *testing.T) {
 		{"693effde", "snapshot-v15.bin", level13State(t)},
 		{"57de110f", "snapshot-v16.bin", level14State(t)},
 		{"292c6129", "snapshot-v17.bin", level15State(t)},
+		{"776d22f6", "snapshot-v18.bin", level16State(t)},
 	} {
 		t.Run(release.commit, func(t *testing.T) {
 			released, err := os.ReadFile("testdata/golden/" + release.file)
