@@ -3,10 +3,10 @@
 package freeport
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net"
-	"runtime"
 	"sync"
 	"syscall"
 )
@@ -34,7 +34,7 @@ func (p *portAllocator) allocate() (string, error) {
 	for range attempts {
 		if p.next == p.end {
 			first := lowest + rand.IntN(ranges)*size
-			l, err := listen(first)
+			l, err := net.Listen("tcp", loopback(first))
 			if err != nil {
 				last = err // another process has the range
 				continue
@@ -42,31 +42,34 @@ func (p *portAllocator) allocate() (string, error) {
 			p.ranges = append(p.ranges, l)
 			p.next, p.end = first+1, first+size
 		}
-		address, err := probe(p.next)
+		port := p.next
 		p.next++
+		err := probe(port)
 		if err == nil {
-			return address, nil
+			return loopback(port), nil
 		}
 		last = err
 	}
 	return "", fmt.Errorf("no free port: %w", last)
 }
 
-// probe returns the address of a port if a server can listen on it.
-func probe(port int) (string, error) {
-	// A child process that is forked now would keep the listener open until its exec, so the caller could not listen.
-	// On some other systems, net.Listen takes this lock itself, and the lock is not reentrant.
-	if runtime.GOOS == "linux" {
-		syscall.ForkLock.RLock()
-		defer syscall.ForkLock.RUnlock()
-	}
-	l, err := listen(port)
+// probe returns an error unless a server can listen on a port.
+//
+// A child process that is forked during the probe keeps the socket open until its exec. ForkLock excludes most forks,
+// but not the one with which Go tests for pidfd support on Linux. So the probe only binds: with SO_REUSEADDR, Linux lets
+// a server share its port with a socket that does not listen.
+func probe(port int) error {
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	socket, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM, 0)
 	if err != nil {
-		return "", err
+		return err
 	}
-	return l.Addr().String(), l.Close()
+	err = syscall.SetsockoptInt(socket, syscall.SOL_SOCKET, syscall.SO_REUSEADDR, 1)
+	if err == nil {
+		err = syscall.Bind(socket, &syscall.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}, Port: port})
+	}
+	return errors.Join(err, syscall.Close(socket))
 }
 
-func listen(port int) (net.Listener, error) {
-	return net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
-}
+func loopback(port int) string { return fmt.Sprintf("127.0.0.1:%d", port) }

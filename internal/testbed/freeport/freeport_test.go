@@ -1,6 +1,9 @@
 package freeport
 
-import "testing"
+import (
+	"net"
+	"testing"
+)
 
 // Two processes never get the same address, even while nothing listens on it.
 func TestAddressIsUniqueAcrossProcesses(t *testing.T) {
@@ -24,5 +27,16 @@ func TestAddressIsUniqueAcrossProcesses(t *testing.T) {
 				t.Error(err)
 			}
 		}
+	}
+}
+
+func TestProbeFindsAServer(t *testing.T) {
+	server, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer server.Close()
+	if probe(server.Addr().(*net.TCPAddr).Port) == nil {
+		t.Errorf("%s counts as free while a server listens on it", server.Addr())
 	}
 }
