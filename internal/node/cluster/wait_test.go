@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
@@ -39,11 +40,17 @@ func (w *world) stuckAt(at *machine, name, phase string) {
 
 // Each request waits for a service until its deadline. The leader then responds with the state that it has reached.
 //
-// The test is not parallel. Under the race detector, other clusters in this process can delay every response by more
-// than the leader's margin.
+// A busy machine can delay a response by more than the default margin, so these nodes have a much longer one.
 func TestFollowerRespondsAsTheLeaderWhenAWaitEnds(t *testing.T) {
+	t.Parallel()
+	half := func(remaining time.Duration) time.Duration { return remaining / 2 }
 	w := newWorld(t, 1)
-	w.found("n1", "n2", "n3")
+	for _, name := range []string{"n1", "n2", "n3"} {
+		m := w.add(name)
+		m.election = 8000 // a busy machine must not cause an election
+		m.change = func(c *node.Config) { c.Cluster.ReturnMargin = half }
+	}
+	w.startAll()
 	for _, phase := range []string{"prepare", "commit", "execute"} {
 		w.stuckAt(w.members[0], "no-"+phase, phase)
 	}
@@ -93,34 +100,22 @@ func TestFollowerRespondsAsTheLeaderWhenAWaitEnds(t *testing.T) {
 		"an undecided commit":        {interact("no-prepare", false), `state "preparing"` + timedOut},
 		"an unacknowledged commit":   {interact("no-commit", false), `state "committing"`},
 	}
-	// A stall of the machine can outlast the leader's margin, so one round without a difference is enough. Without the
-	// margin, nearly every forwarded request of every round differs.
-	wrong := map[string]string{}
-	for range 5 {
-		leader := w.leader(0)
-		var all sync.WaitGroup
-		var mu sync.Mutex
-		clear(wrong)
+	leader := w.leader(0)
+	var all sync.WaitGroup
+	for _, at := range w.members {
+		timeout := 10 * time.Second
+		if at != leader {
+			timeout *= 2 // so that the leader waits equally long
+		}
 		for name, request := range requests {
-			for _, at := range w.members {
-				all.Go(func() {
-					ctx, cancel := context.WithTimeout(t.Context(), 2500*time.Millisecond)
-					defer cancel()
-					got := request.send(ctx, at)
-					mu.Lock()
-					defer mu.Unlock()
-					if got != request.want {
-						wrong[fmt.Sprintf("%s at %s (the leader is %s)", name, at.name, leader.name)] = got + "\nwant " + request.want
-					}
-				})
-			}
-		}
-		all.Wait()
-		if len(wrong) == 0 {
-			return
+			all.Go(func() {
+				ctx, cancel := context.WithTimeout(t.Context(), timeout)
+				defer cancel()
+				if got := request.send(ctx, at); got != request.want {
+					t.Errorf("%s at %s (the leader is %s): %s\nwant %s", name, at.name, leader.name, got, request.want)
+				}
+			})
 		}
 	}
-	for what, got := range wrong {
-		t.Errorf("%s: %s", what, got)
-	}
+	all.Wait()
 }
