@@ -1,0 +1,34 @@
+#!/usr/bin/env bash
+# Runs tests, prints the statement coverage of each part of the product, and writes bin/cover.out and bin/cover.html.
+# A statement counts whichever package's test runs it, because many tests live in internal/test. Child processes do not count.
+#
+#   scripts/cover.sh TEST_ARGUMENT...
+set -euo pipefail
+cd "$(dirname "$0")/.."
+go=${GO:-go}
+
+product=$("$go" list . ./{cmd,discovery,participant}/... ./internal/{agent,config,core,declare,listen,node,protocol,sdk,text}/... | paste -sd, -)
+dir=$(mktemp -d)
+trap 'rm -rf "$dir"' EXIT
+"$go" run ./scripts/tiers run "$dir/timings" \
+	"$go" test -vet=off -count=1 -json -parallel 4 -timeout 60m -coverpkg "$product" -coverprofile "$dir/profile" "$@"
+
+# A line of the profile is "FILE:RANGE STATEMENTS HITS". Each test binary reports every block that it links.
+mkdir -p bin
+{
+	echo 'mode: set'
+	awk 'NR > 1 { hits[$1 " " $2] += $3 } END { for (block in hits) print block, (hits[block] > 0) }' "$dir/profile" | sort
+} >bin/cover.out
+"$go" tool cover -html bin/cover.out -o bin/cover.html
+
+echo
+awk -v module="$("$go" list -m)/" '
+	NR > 1 {
+		depth = split(substr($1, length(module) + 1), path, "/")
+		part = depth == 1 ? ". (the client)" : path[1] == "internal" ? "internal/" path[2] : path[1]
+		statements[part] += $2
+		covered[part] += $2 * $3
+	}
+	END { for (part in statements) printf "%-20s %5.1f%% of %d statements\n", part, 100 * covered[part] / statements[part], statements[part] }
+' bin/cover.out | sort
+echo 'bin/cover.html shows each line.'
