@@ -8,7 +8,7 @@ import (
 	"net/http"
 
 	"github.com/assent-tx/assent/internal/config"
-	rmhttp "github.com/assent-tx/assent/internal/node/rm/http"
+	"github.com/assent-tx/assent/internal/node/rm/remote"
 	"github.com/assent-tx/assent/internal/text/input"
 )
 
@@ -16,17 +16,17 @@ const maxCredentialBytes = 32 << 10
 
 // actionCredentials loads the credentials given by --credential. Each file is checked for changes on every
 // call that uses it.
-func actionCredentials(c *config.Serve, files *watchedFiles) (map[string]rmhttp.Credential, error) {
+func actionCredentials(c *config.Serve, files *watchedFiles) (map[string]remote.Credential, error) {
 	given, err := c.Credentials()
 	if err != nil {
 		return nil, err
 	}
-	credentials := make(map[string]rmhttp.Credential, len(given))
+	credentials := make(map[string]remote.Credential, len(given))
 	for _, g := range given {
 		flag := "--credential " + g.Name
 		log := files.log.With("flag", flag)
 		// A missing key stops only the actions that need it, not the node.
-		header, err := input.RenewDespite(rmhttp.ErrNoKey, func() (http.Header, error) { return readHeaders(g.File, log) }, func(err error) {
+		header, err := input.RenewDespite(remote.ErrNoKey, func() (http.Header, error) { return readHeaders(g.File, log) }, func(err error) {
 			log.Warn("cannot read a credential file; calls use its last valid content, and are not sent if there was none", "error", err)
 		}, g.File)
 		if err != nil {
@@ -34,7 +34,7 @@ func actionCredentials(c *config.Serve, files *watchedFiles) (map[string]rmhttp.
 		}
 		files.watch(flag, header.Trouble)
 		files.watchMode(flag, g.File)
-		credentials[g.Name] = rmhttp.Credential{Origin: g.Origin, Header: header.Fresh}
+		credentials[g.Name] = remote.Credential{Origin: g.Origin, Header: header.Fresh}
 	}
 	return credentials, nil
 }
@@ -51,11 +51,11 @@ func readHeaders(file string, log *slog.Logger) (http.Header, error) {
 	case err != nil:
 		return nil, fmt.Errorf("its file is not a header file of at most %d bytes", maxCredentialBytes)
 	}
-	h, err := rmhttp.ParseHeaders(text)
+	h, err := remote.ParseHeaders(text)
 	if err != nil {
 		return nil, fmt.Errorf("its file: %w", err)
 	}
-	for _, warning := range rmhttp.HeaderWarnings(text) {
+	for _, warning := range remote.HeaderWarnings(text) {
 		log.Warn("a credential file may contain a mistake", "warning", warning)
 	}
 	if err := input.Exposed(file); err != nil {

@@ -11,8 +11,8 @@ import (
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/node/history"
 	"github.com/assent-tx/assent/internal/node/replog"
-	rmhttp "github.com/assent-tx/assent/internal/node/rm/http"
 	"github.com/assent-tx/assent/internal/node/rm/queue"
+	"github.com/assent-tx/assent/internal/node/rm/remote"
 	"github.com/assent-tx/assent/internal/node/server"
 )
 
@@ -44,7 +44,7 @@ func (c *serveCmd) nodeConfig(
 			Hosts: hosts, Limits: c.limits(), Version: version(), ConfigFile: absolutePath(c.Config),
 			NoConsole: c.NoConsole, NoIdempotencyHeader: c.NoIdempotencyHeader,
 		},
-		Calls:   rmhttp.Config{AllowedNetworks: c.AllowNetwork, Credentials: credentials, SigningKeys: keys, Proxy: proxy},
+		Calls:   remote.Config{AllowedNetworks: c.AllowNetwork, Credentials: credentials, SigningKeys: keys, Proxy: proxy},
 		Queue:   queue.Config{NoInferredLimits: c.NoInferredLimits},
 		Cluster: cluster.Config{Replicas: c.Replicas, LeaderZones: c.LeaderZones, Files: files.loadErrors, Exposed: files.exposed},
 		Node: driver.Config{

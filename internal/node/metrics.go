@@ -6,7 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	rmhttp "github.com/assent-tx/assent/internal/node/rm/http"
+	"github.com/assent-tx/assent/internal/node/rm/remote"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -46,7 +46,7 @@ var (
 )
 
 // countBatches exports the counters of batched calls to participants.
-func countBatches(registry *prometheus.Registry, calls *rmhttp.Transport) {
+func countBatches(registry *prometheus.Registry, calls *remote.Transport) {
 	counter := func(name, help string, value func() float64) {
 		registry.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help}, value))
 	}

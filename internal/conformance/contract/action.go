@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/rm"
-	rmhttp "github.com/assent-tx/assent/internal/node/rm/http"
+	"github.com/assent-tx/assent/internal/node/rm/remote"
 	"github.com/assent-tx/assent/internal/protocol/signature"
 )
 
@@ -88,7 +88,7 @@ func (in invocation) send(phase string) response {
 	}
 	a := e.exchange(e.suite.target.StepTimeout, http.MethodPost, e.url("actions/"+in.target.Name+"/"+phase), h, body)
 	if a.Reason == "" {
-		a.Result = rmhttp.ReadAction(actionPhases[phase], a.status, a.contentType, []byte(a.body))
+		a.Result = remote.ReadAction(actionPhases[phase], a.status, a.contentType, []byte(a.body))
 	}
 	return a
 }

@@ -16,7 +16,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/conformance"
 	"github.com/assent-tx/assent/internal/node/rm"
-	rmhttp "github.com/assent-tx/assent/internal/node/rm/http"
+	"github.com/assent-tx/assent/internal/node/rm/remote"
 )
 
 // env is the environment of one running case.
@@ -181,7 +181,7 @@ func (e *env) postWithin(timeout time.Duration, phase string, operations int, bo
 		reading := e.reading(phase, operations)
 		a.Result = reading.Read(a.status, []byte(a.body))
 	}
-	a.Unclear = rmhttp.Unclear(&a.Result, a.status)
+	a.Unclear = remote.Unclear(&a.Result, a.status)
 	return a
 }
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/assent-tx/assent/internal/conformance"
 	"github.com/assent-tx/assent/internal/node/rm"
-	rmhttp "github.com/assent-tx/assent/internal/node/rm/http"
 	"github.com/assent-tx/assent/internal/node/rm/queue"
+	"github.com/assent-tx/assent/internal/node/rm/remote"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
@@ -33,7 +33,7 @@ func (in invocation) sendGRPC(phase string) (a response) {
 	e := &rm.Endpoint{Actions: map[string]rm.Action{c.Action: *in.target.GRPC}}
 	a.Result, _ = transport.Ask(queue.NewAttempt(suite.target.StepTimeout), c, e)
 	a.busy = a.Kind == rm.Indefinite && slices.ContainsFunc(busyCodes, func(c grpccodes.Code) bool {
-		return strings.HasPrefix(a.Reason, rmhttp.GRPCStatusText(c))
+		return strings.HasPrefix(a.Reason, remote.GRPCStatusText(c))
 	})
 	switch {
 	case a.Kind == rm.Refused:

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/assent-tx/assent/internal/node/rm"
-	rmhttp "github.com/assent-tx/assent/internal/node/rm/http"
+	"github.com/assent-tx/assent/internal/node/rm/remote"
 )
 
 var phases = map[string]rm.Phase{
@@ -35,9 +35,9 @@ func (a response) String() string {
 }
 
 // reading returns the coordinator's own rules for interpreting a response.
-func (e *env) reading(phase string, operations int) rmhttp.Reading {
+func (e *env) reading(phase string, operations int) remote.Reading {
 	t := &e.suite.target
-	return rmhttp.Reading{Phase: phases[phase], Operations: operations, ReadOnly: true, NoStatus: t.NoStatus, RequireOutcome: t.RequireOutcome}
+	return remote.Reading{Phase: phases[phase], Operations: operations, ReadOnly: true, NoStatus: t.NoStatus, RequireOutcome: t.RequireOutcome}
 }
 
 // kind classifies the response in one word: yes, no, read_only (prepare), executed, refused

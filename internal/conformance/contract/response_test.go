@@ -15,8 +15,8 @@ import (
 
 	"github.com/assent-tx/assent/internal/conformance"
 	"github.com/assent-tx/assent/internal/node/rm"
-	rmhttp "github.com/assent-tx/assent/internal/node/rm/http"
 	"github.com/assent-tx/assent/internal/node/rm/queue"
+	"github.com/assent-tx/assent/internal/node/rm/remote"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
@@ -144,7 +144,7 @@ func TestSuiteAndCoordinatorAgreeOnResponses(t *testing.T) {
 		}
 	}))
 	defer server.Close()
-	cl := queue.New(queue.Config{}, rmhttp.New(rmhttp.Config{}))
+	cl := queue.New(queue.Config{}, remote.New(remote.Config{}))
 	defer cl.Close()
 	id, err := txnid.Parse(conformance.NewID(time.Now()))
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/conformance"
-	rmhttp "github.com/assent-tx/assent/internal/node/rm/http"
+	"github.com/assent-tx/assent/internal/node/rm/remote"
 	"github.com/assent-tx/assent/internal/protocol/signature"
 )
 
@@ -83,7 +83,7 @@ type Suite struct {
 	base        string
 	incarnation uint32
 
-	signedGRPC, unsignedGRPC *rmhttp.Transport // nil without a gRPC action
+	signedGRPC, unsignedGRPC *remote.Transport // nil without a gRPC action
 }
 
 // New returns the suite for a target. The caller must Close it after running cases.
@@ -110,11 +110,11 @@ func New(target *Target) *Suite {
 		s.client.Transport = t
 	}
 	if target.Action.GRPC != nil {
-		var signing rmhttp.Config
+		var signing remote.Config
 		if key, err := signature.ParseKey(target.Key); err == nil {
 			signing.ServiceKeys = []signature.Key{key}
 		}
-		s.signedGRPC, s.unsignedGRPC = rmhttp.New(signing), rmhttp.New(rmhttp.Config{})
+		s.signedGRPC, s.unsignedGRPC = remote.New(signing), remote.New(remote.Config{})
 	}
 	return s
 }

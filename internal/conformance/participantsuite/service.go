@@ -18,7 +18,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/conformance"
 	"github.com/assent-tx/assent/internal/conformance/contract"
-	rmhttp "github.com/assent-tx/assent/internal/node/rm/http"
+	"github.com/assent-tx/assent/internal/node/rm/remote"
 	"github.com/assent-tx/assent/internal/protocol/signature"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/text/input"
@@ -112,7 +112,7 @@ func probe(ctx context.Context, target *contract.Target, timeout time.Duration) 
 // ping accepts any response from the service.
 func ping(ctx context.Context, target *contract.Target, timeout time.Duration) error {
 	if target.Action.GRPC != nil {
-		transport := rmhttp.New(rmhttp.Config{})
+		transport := remote.New(remote.Config{})
 		defer transport.Close()
 		err := transport.Ping(target.BaseURL, timeout)
 		if unknown, ok := errors.AsType[x509.UnknownAuthorityError](err); ok { // the transport's advice names a node's flag

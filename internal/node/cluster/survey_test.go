@@ -20,7 +20,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/node/findings"
-	rmhttp "github.com/assent-tx/assent/internal/node/rm/http"
+	"github.com/assent-tx/assent/internal/node/rm/remote"
 	"github.com/assent-tx/assent/internal/protocol/signature"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/test/support/metrictest"
@@ -67,7 +67,7 @@ func TestFollowerThatCouldNotCallAnIdleServiceIsReportedUntilRepaired(t *testing
 	type mistake struct {
 		at    *machine
 		name  string
-		apply func(*rmhttp.Config)
+		apply func(*remote.Config)
 	}
 	var current atomic.Pointer[mistake]
 	w := newWorld(t, 1)
@@ -76,9 +76,9 @@ func TestFollowerThatCouldNotCallAnIdleServiceIsReportedUntilRepaired(t *testing
 		m.election = 2000
 		m.change = func(c *node.Config) {
 			c.Cluster.ProbeEvery = 20 * time.Millisecond
-			c.Calls = rmhttp.Config{
+			c.Calls = remote.Config{
 				TLS:         &tls.Config{RootCAs: authorities, Certificates: server.TLS.Certificates},
-				Credentials: map[string]rmhttp.Credential{"key": {Origin: origin}},
+				Credentials: map[string]remote.Credential{"key": {Origin: origin}},
 				SigningKeys: func() []signature.ClusterKey { return keys },
 			}
 			if wrong := current.Load(); wrong != nil && wrong.at == m {
@@ -99,24 +99,24 @@ func TestFollowerThatCouldNotCallAnIdleServiceIsReportedUntilRepaired(t *testing
 	}
 	follower := w.other(w.leader(0))
 	for _, c := range []struct {
-		apply func(*rmhttp.Config)
+		apply func(*remote.Config)
 		says  []string
 	}{
-		{func(c *rmhttp.Config) { c.Credentials = nil }, []string{"--credential key@" + origin.Host + "=FILE"}},
+		{func(c *remote.Config) { c.Credentials = nil }, []string{"--credential key@" + origin.Host + "=FILE"}},
 		{
-			func(c *rmhttp.Config) { c.AllowedNetworks = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")} },
+			func(c *remote.Config) { c.AllowedNetworks = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")} },
 			[]string{"exclude bank and mail", "--allow-network 127.0.0.1/32"},
 		},
-		{func(c *rmhttp.Config) { c.TLS.RootCAs = x509.NewCertPool() }, []string{"cannot connect to bank and mail", "unknown authority"}},
-		{func(c *rmhttp.Config) { c.TLS.Certificates = nil }, []string{"rejected by bank and mail", "--participant-cert: "}},
-		{func(c *rmhttp.Config) { c.SigningKeys = nil }, []string{"rejected by bank,", "signing keys, so calls to mail fail"}},
+		{func(c *remote.Config) { c.TLS.RootCAs = x509.NewCertPool() }, []string{"cannot connect to bank and mail", "unknown authority"}},
+		{func(c *remote.Config) { c.TLS.Certificates = nil }, []string{"rejected by bank and mail", "--participant-cert: "}},
+		{func(c *remote.Config) { c.SigningKeys = nil }, []string{"rejected by bank,", "signing keys, so calls to mail fail"}},
 	} {
 		current.Store(&mistake{follower, c.says[0], c.apply})
 		w.restart(follower)
 		w.awaitCannotCall(append(c.says, "warning "+follower.name)...)
 		w.await("the metric names one node", func() bool { return metrictest.ValueOrZero(t, w.leader(0).registry, "assent_member_cannot_call") == 1 })
 	}
-	current.Store(&mistake{follower, "different, but harmless", func(*rmhttp.Config) {}})
+	current.Store(&mistake{follower, "different, but harmless", func(*remote.Config) {}})
 	w.restart(follower)
 	w.awaitCannotCall()
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/node/replog"
-	rmhttp "github.com/assent-tx/assent/internal/node/rm/http"
 	"github.com/assent-tx/assent/internal/node/rm/queue"
+	"github.com/assent-tx/assent/internal/node/rm/remote"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -36,7 +36,7 @@ func benchCommit(b *testing.B, clients int) {
 		_, _ = w.Write([]byte(`{"vote":"yes"}`))
 	}))
 	defer srv.Close()
-	n := driver.New(driver.Config{Name: "n1", Shard: shard.DefaultConfig()}, queue.New(queue.Config{}, rmhttp.New(rmhttp.Config{})), nil)
+	n := driver.New(driver.Config{Name: "n1", Shard: shard.DefaultConfig()}, queue.New(queue.Config{}, remote.New(remote.Config{})), nil)
 	log, err := replog.Open(replog.Config{Dir: b.TempDir(), NodeID: "n1", Machines: []replog.Machine{n.Machine(0)}})
 	if err != nil {
 		b.Fatal(err)

@@ -9,8 +9,8 @@ import (
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/node/replog"
-	rmhttp "github.com/assent-tx/assent/internal/node/rm/http"
 	"github.com/assent-tx/assent/internal/node/rm/queue"
+	"github.com/assent-tx/assent/internal/node/rm/remote"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
@@ -28,7 +28,7 @@ func BenchmarkDeadlock(b *testing.B) {
 }
 
 func benchDeadlock(b *testing.B, shards uint32, members int) {
-	n := driver.New(driver.Config{Name: "n1", Shards: shards, Shard: shard.DefaultConfig()}, queue.New(queue.Config{}, rmhttp.New(rmhttp.Config{})), nil)
+	n := driver.New(driver.Config{Name: "n1", Shards: shards, Shard: shard.DefaultConfig()}, queue.New(queue.Config{}, remote.New(remote.Config{})), nil)
 	machines := make([]replog.Machine, shards)
 	for i := range machines {
 		machines[i] = n.Machine(uint32(i))

@@ -22,8 +22,8 @@ import (
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/node/history"
 	"github.com/assent-tx/assent/internal/node/replog"
-	rmhttp "github.com/assent-tx/assent/internal/node/rm/http"
 	"github.com/assent-tx/assent/internal/node/rm/queue"
+	"github.com/assent-tx/assent/internal/node/rm/remote"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
@@ -88,7 +88,7 @@ func (s *system) launch() {
 	s.driver = driver.New(driver.Config{
 		Name: "n1", Shards: s.shards, Shard: cfg, Logger: s.logger, History: archive, Peers: s.peers,
 		DefaultPrepareTimeout: time.Minute, DefaultFinishTimeout: time.Minute, // avoid retries caused by slow calls
-	}, queue.New(queue.Config{}, rmhttp.New(rmhttp.Config{})), s.metrics)
+	}, queue.New(queue.Config{}, remote.New(remote.Config{})), s.metrics)
 	var machines []replog.Machine
 	for i := range s.shards {
 		machines = append(machines, s.driver.Machine(i))
@@ -632,7 +632,7 @@ func TestNoReadsBeforeReplay(t *testing.T) {
 	s := start(t, nil)
 	s.register(newFake(t, "a"), nil)
 	s.submit(wire.Submission{Operations: []wire.Operation{op("a", "k")}})
-	fresh := driver.New(driver.Config{Name: "n1", Shard: shard.DefaultConfig()}, queue.New(queue.Config{}, rmhttp.New(rmhttp.Config{})), nil) // has no log yet
+	fresh := driver.New(driver.Config{Name: "n1", Shard: shard.DefaultConfig()}, queue.New(queue.Config{}, remote.New(remote.Config{})), nil) // has no log yet
 	defer fresh.Close()
 	_, err := fresh.Transactions(t.Context(), wire.ListQuery{})
 	wantCode(t, err, reason.NotLeader)

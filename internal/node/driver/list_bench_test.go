@@ -11,8 +11,8 @@ import (
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/node/replog"
-	rmhttp "github.com/assent-tx/assent/internal/node/rm/http"
 	"github.com/assent-tx/assent/internal/node/rm/queue"
+	"github.com/assent-tx/assent/internal/node/rm/remote"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -20,7 +20,7 @@ import (
 // without readers: two clients that list continuously, or 64 that request an unknown idempotency key's outcome. It
 // reports ratios between its own measurements.
 func BenchmarkLists(b *testing.B) {
-	n := driver.New(driver.Config{Name: "n1", Shard: shard.DefaultConfig()}, queue.New(queue.Config{}, rmhttp.New(rmhttp.Config{})), nil)
+	n := driver.New(driver.Config{Name: "n1", Shard: shard.DefaultConfig()}, queue.New(queue.Config{}, remote.New(remote.Config{})), nil)
 	log, err := replog.Open(replog.Config{Dir: b.TempDir(), NodeID: "n1", Machines: []replog.Machine{n.Machine(0)}})
 	if err != nil {
 		b.Fatal(err)

@@ -10,8 +10,8 @@ import (
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/node/replog"
-	rmhttp "github.com/assent-tx/assent/internal/node/rm/http"
 	"github.com/assent-tx/assent/internal/node/rm/queue"
+	"github.com/assent-tx/assent/internal/node/rm/remote"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/test/support/testkit"
@@ -54,7 +54,7 @@ func startSlow(t *testing.T, shards, slow uint32) (*system, *slowLog) {
 func startDistant(t *testing.T, shards, slow uint32, roundTrip time.Duration) (*system, *slowLog) {
 	t.Helper()
 	s := &system{t: t, dir: t.TempDir(), shards: shards}
-	s.driver = driver.New(driver.Config{Name: "n1", Shards: shards, Shard: shard.DefaultConfig()}, queue.New(queue.Config{}, rmhttp.New(rmhttp.Config{})), nil)
+	s.driver = driver.New(driver.Config{Name: "n1", Shards: shards, Shard: shard.DefaultConfig()}, queue.New(queue.Config{}, remote.New(remote.Config{})), nil)
 	var machines []replog.Machine
 	for i := range shards {
 		machines = append(machines, s.driver.Machine(i))

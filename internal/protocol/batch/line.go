@@ -5,7 +5,7 @@
 //	{"id":1,"status":200,"body":{"vote":"yes"}}
 //
 // A line stands for the request or response of a single call, so the format knows nothing about phases or
-// votes. The sending side is in internal/node/rm/http.
+// votes. The sending side is in internal/node/rm/remote.
 //
 // Public packages import this package, so it depends only on the standard library.
 package batch

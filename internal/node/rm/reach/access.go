@@ -20,7 +20,7 @@ const (
 	TryTimeout = Timeout + 2*responseTimeout
 )
 
-// Caller is a Transport that can also say what its settings allow. It is implemented and documented by rmhttp.Transport.
+// Caller is a Transport that can also say what its settings allow. It is implemented and documented by remote.Transport.
 type Caller interface {
 	Transport
 	Lacks(target, credential string) (cause wire.ObstacleCause, flag string)

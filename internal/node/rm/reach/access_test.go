@@ -7,13 +7,13 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/node/rm"
-	rmhttp "github.com/assent-tx/assent/internal/node/rm/http"
+	"github.com/assent-tx/assent/internal/node/rm/remote"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 // Obstacles uses no network, so none of these addresses is contacted.
 func TestFlagsAreAnObstacleOnlyIfTheyRuleOutEveryInstance(t *testing.T) {
-	calls := rmhttp.New(rmhttp.Config{AllowedNetworks: []netip.Prefix{netip.MustParsePrefix("127.0.0.1/32")}})
+	calls := remote.New(remote.Config{AllowedNetworks: []netip.Prefix{netip.MustParsePrefix("127.0.0.1/32")}})
 	defer calls.Close()
 	access := NewAccess(calls, func(url string) bool { return url == "http://127.0.0.3" })
 	for hosts, want := range map[string]int{

@@ -1,9 +1,0 @@
-//go:build !unix
-
-package rmhttp
-
-import "net"
-
-// quiet always returns true, because this platform cannot peek at a socket. A closed connection is
-// detected when it is used.
-func quiet(net.Conn) bool { return true }

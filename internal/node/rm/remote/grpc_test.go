@@ -1,0 +1,248 @@
+package remote
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/node/rm/protoschema"
+	"github.com/assent-tx/assent/internal/node/rm/queue"
+	"github.com/assent-tx/assent/internal/protocol/signature"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/grpctest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
+)
+
+// payer calls the action of grpctest.Charge.
+type payer struct {
+	*Transport
+	rm.Action
+}
+
+func newPayer(t *testing.T, cfg Config, server string) *payer {
+	t.Helper()
+	a := grpctest.Charge(server)
+	schema, err := protoschema.Accept(&a)
+	p := &payer{New(cfg), rm.Action{
+		DoURL: a.DoURL, UndoURL: a.UndoURL, Timeout: deadline, Schema: func() (*protoschema.Schema, error) { return schema, err },
+	}}
+	t.Cleanup(p.Close)
+	return p
+}
+
+func payment(phase rm.Phase) *rm.Call {
+	c := act(phase)
+	c.Operations, c.Result = [][]byte{[]byte(`{"cents":5}`)}, []byte(grpctest.Paid)
+	return c
+}
+
+func (p *payer) send(c *rm.Call) rm.Result {
+	return p.ask(queue.NewAttempt(p.Timeout), c, &rm.Endpoint{Actions: map[string]rm.Action{c.Action: p.Action}})
+}
+
+func (p *payer) mustCharge(t *testing.T) {
+	t.Helper()
+	if r := p.send(payment(rm.Do)); r.Kind != rm.Executed || string(r.Results[0]) != grpctest.Paid {
+		t.Errorf("got %+v, want a charge", r)
+	}
+}
+
+// serveGRPC returns the server's address.
+func serveGRPC(t *testing.T, handle grpctest.Handler, options ...grpc.ServerOption) string {
+	t.Helper()
+	l := porttest.Listen(t)
+	grpctest.Serve(t, l, handle, options...)
+	return l.Addr().String()
+}
+
+func returning(response string, err error) grpctest.Handler {
+	return func(context.Context, string, string) (string, error) { return response, err }
+}
+
+// serveHTTP2 stands in for a reverse proxy, and returns its address.
+func serveHTTP2(t *testing.T, h http.HandlerFunc) string {
+	t.Helper()
+	s := porttest.NewUnstartedServer(t, h)
+	s.Config.Protocols = new(http.Protocols)
+	s.Config.Protocols.SetUnencryptedHTTP2(true)
+	s.Start()
+	t.Cleanup(s.Close)
+	return s.Listener.Addr().String()
+}
+
+func TestGRPCCallsCarryTheHeadersOfAnAction(t *testing.T) {
+	calls := make(chan string, 1)
+	p := newPayer(t, Config{}, "grpc://"+serveGRPC(t, func(ctx context.Context, method, request string) (string, error) {
+		md, _ := metadata.FromIncomingContext(ctx)
+		_, hasDeadline := ctx.Deadline()
+		calls <- fmt.Sprint(method, request, md["idempotency-key"], md["traceparent"], md["assent-service"], hasDeadline)
+		return grpctest.Paid, nil
+	}))
+	for phase, request := range map[rm.Phase]string{rm.Do: `Charge{"cents":"5"}`, rm.Undo: `Refund{"charge_id":"ch_1","amount":"5"}`} {
+		c := payment(phase)
+		c.TraceParent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
+		if r := p.send(c); r.Kind == rm.Indefinite || !r.Responded {
+			t.Fatalf("%+v", r)
+		}
+		if got, want := <-calls, fmt.Sprintf("%s[%s/2/%s] [%s] [ledger] false", request, c.Txn, phase, c.TraceParent); got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+}
+
+func TestGRPCStatusCodes(t *testing.T) {
+	for _, code := range []codes.Code{1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 200, 400, 422} {
+		p := newPayer(t, Config{}, "grpc://"+serveGRPC(t, returning("", status.Error(code, "card 4242"))))
+		p.Refused, p.Done, p.Undone = []int{9, 400}, []int{6}, []int{5}
+		do, undo := p.send(payment(rm.Do)), p.send(payment(rm.Undo))
+		wantDo := map[codes.Code]rm.Kind{3: rm.Refused, 9: rm.Refused, 400: rm.Refused, 6: rm.Executed}[code]
+		wantCode := map[codes.Code]string{3: "INVALID_ARGUMENT", 9: "FAILED_PRECONDITION", 400: "400"}[code]
+		if do.Kind != wantDo || do.Code != wantCode || do.Definite || (undo.Kind != rm.Indefinite) != (code == 5) {
+			t.Errorf("code %d: do %+v, undo %+v", code, do, undo)
+		}
+		wantCause := map[codes.Code]string{7: rm.SignatureRefused, 16: rm.SignatureRefused, 8: rm.RateLimited}[code]
+		for _, r := range []rm.Result{do, undo} {
+			if !r.Responded || r.Undelivered || r.Throttled != (code == 8) || rm.Cause(r.Reason) != wantCause {
+				t.Errorf("code %d: %+v", code, r)
+			}
+		}
+		if strings.Contains(do.Reason, wire.CodeUnlisted) != slices.Contains([]codes.Code{5, 10, 11, 200, 422}, code) {
+			t.Errorf("code %d: the reason is %q", code, do.Reason)
+		}
+		if code == 12 && (!strings.Contains(do.Reason, p.DoURL) || wire.Cause(do.Reason) != "gRPC status 12 (UNIMPLEMENTED) (details withheld)") {
+			t.Errorf("the reason is %q, and %q without data", do.Reason, wire.Cause(do.Reason))
+		}
+	}
+}
+
+func TestGRPCRefusalKeepsItsDetails(t *testing.T) {
+	p := newPayer(t, Config{}, "grpc://"+serveGRPC(t, func(ctx context.Context, _, _ string) (string, error) {
+		_ = grpc.SetTrailer(ctx, metadata.Pairs("assent-refused", "true"))
+		s, _ := status.New(codes.InvalidArgument, "no funds").WithDetails(
+			&errdetails.ErrorInfo{Reason: "NO_FUNDS"}, &errdetails.RetryInfo{RetryDelay: durationpb.New(time.Minute)})
+		return "", s.Err()
+	}))
+	if r := p.send(payment(rm.Do)); !r.Definite || r.Code != "NO_FUNDS" || r.Reason != "no funds" {
+		t.Errorf("do: %+v", r)
+	}
+	if r := p.send(payment(rm.Undo)); r.Kind != rm.Indefinite || r.Definite || r.RetryAfter != time.Minute {
+		t.Errorf("undo: %+v", r)
+	}
+}
+
+func TestGRPCResponsesFollowTheRulesForBodies(t *testing.T) {
+	sized := func(mib int) string { return `{"success":true,"charge_id":"` + strings.Repeat("x", mib<<20) + `"}` }
+	for _, c := range []struct {
+		response string
+		kind     rm.Kind
+		reason   string
+	}{
+		{`{}`, rm.Indefinite, `gRPC status 0 (OK): "success":false`}, // the wire omits that field
+		{`{"state":"DECLINED"}`, rm.Refused, "gRPC status 0"},
+		{sized(1), rm.Executed, "over the limit"},
+		{sized(4), rm.Indefinite, "over the limit"},
+	} {
+		p := newPayer(t, Config{}, "grpc://"+serveGRPC(t, returning(c.response, nil)))
+		p.RefusedBodies = []string{`{"state":"DECLINED"}`}
+		r := p.send(payment(rm.Do))
+		if r.Kind != c.kind || !strings.Contains(r.Reason, c.reason) || r.Unusable != (c.kind == rm.Executed) || r.Throttled || r.Undelivered {
+			t.Errorf("%.50s: %+v", c.response, r)
+		}
+	}
+}
+
+func TestGRPCErrorFieldWithItsZeroValueIsNoError(t *testing.T) {
+	const success = "\x10\x01"
+	for _, c := range []struct{ field, zero, other, stored string }{
+		{`type_name: "State" }`, "", "\x18\x01", `"error":"PAID"`},
+		{`type: TYPE_INT64 }`, "", "\x18\x01", `"error":"0"`},
+		{`type: TYPE_INT64 oneof_index: 0 proto3_optional: true } oneof_decl { name: "_error" }`, "", "\x18\x01", `"error":null`},
+		{`type_name: "Order" }`, "\x1a\x00", "\x1a\x02\x10\x01", `"error":{`},
+	} {
+		a := grpctest.Charge("grpc://payment.invalid")
+		a.Descriptors = grpctest.Descriptors(`"state" number: 3 type_name: "State" }`, `"error" number: 3 `+c.field)
+		schema, err := protoschema.Accept(&a)
+		if err != nil {
+			t.Fatal(err)
+		}
+		action := &rm.Action{Schema: func() (*protoschema.Schema, error) { return schema, nil }}
+		if r := readMessage([]byte(success+c.zero), rm.Do, action, schema, nil); r.Kind != rm.Executed || !strings.Contains(string(r.Results[0]), c.stored) {
+			t.Errorf("%s at zero: %s", c.field, told(r))
+		}
+		if r := readMessage([]byte(success+c.other), rm.Do, action, schema, nil); r.Kind != rm.Indefinite || !strings.Contains(r.Reason, "done_bodies") {
+			t.Errorf("%s with a value: %s", c.field, told(r))
+		}
+	}
+}
+
+func TestGRPCProxyErrorsAreUnknownOutcomes(t *testing.T) {
+	for _, httpStatus := range []int{200, 400, 403, 404, 422, 429, 502, 504} {
+		p := newPayer(t, Config{}, "grpc://"+serveHTTP2(t, func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "no", httpStatus) }))
+		p.Refused = []int{3, 5, 6, 9, 10, 11, httpStatus}
+		if r := p.send(payment(rm.Do)); r.Kind != rm.Indefinite || r.Undelivered || !r.Responded || r.Throttled != (httpStatus == 429) ||
+			!strings.Contains(r.Reason, fmt.Sprint(httpStatus)) {
+			t.Errorf("status %d: %+v", httpStatus, r)
+		}
+	}
+}
+
+func TestGRPCCallThatCannotBeEncodedIsNotSent(t *testing.T) {
+	p := newPayer(t, Config{}, "grpc://"+serveGRPC(t, returning(grpctest.Paid, nil)))
+	c := payment(rm.Undo)
+	c.Result = nil
+	if r := p.send(c); r.Kind != rm.Indefinite || !r.Undelivered || r.Silent || !strings.Contains(wire.Cause(r.Reason), wire.Unencodable) {
+		t.Errorf("%+v", r)
+	}
+}
+
+func TestGRPCCredentialIsSentButNotStored(t *testing.T) {
+	const secret = "canary-0123456789"
+	address := serveGRPC(t, func(ctx context.Context, method, request string) (string, error) {
+		if method == "Refund" {
+			return "", status.Errorf(codes.Internal, "%t %s", strings.Contains(request, secret), request)
+		}
+		return fmt.Sprintf(`{"success":true,"charge_id":"%s"}`, metadata.ValueFromIncomingContext(ctx, "authorization")), nil
+	})
+	p := newPayer(t, Config{Credentials: credentials(t, "http://"+address, "Authorization: Bearer "+secret)}, "grpc://"+address)
+	p.Credential = "stripe"
+	do, c := p.send(payment(rm.Do)), payment(rm.Undo)
+	c.Result = do.Unmasked
+	undo := p.send(c)
+	if shown := fmt.Sprintf("%s %s %s", do.Results, do.Unmasked, undo.Reason); strings.Contains(shown, secret) || !strings.Contains(shown, "(INTERNAL): true") {
+		t.Errorf("want the secret in the undo's request, and nowhere else: %q", shown)
+	}
+	if cause, _ := p.Lacks(p.DoURL, "stripe"); cause != "" {
+		t.Errorf("the credential is reported as %s", cause)
+	}
+	if cause, _ := p.Lacks("grpcs://"+address, "stripe"); cause != wire.LacksCredential {
+		t.Error("the credential also applies to another scheme")
+	}
+}
+
+func TestGRPCSignatureCoversTheEncodedMessage(t *testing.T) {
+	key, c := signature.NewClusterKey(), payment(rm.Do)
+	verified := make(chan error, 1)
+	p := newPayer(t, signingWith(key), "grpc://"+serveHTTP2(t, func(_ http.ResponseWriter, r *http.Request) {
+		const prefixBytes = 5 // gRPC's flag and length
+		body, _ := io.ReadAll(r.Body)
+		_, err := signature.Verify(r.Header, []signature.Key{key.Derive(c.Service)}, body[prefixBytes:])
+		verified <- err
+	}))
+	p.send(c)
+	if err := receive(t, verified); err != nil {
+		t.Error(err)
+	}
+}
