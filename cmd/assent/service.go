@@ -13,8 +13,8 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/server/rest"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -214,7 +214,7 @@ func (c *serviceListCmd) Run(ctx context.Context, std *streams) error {
 			responding := ""
 			switch {
 			case s.Health.Failures > 0:
-				responding = cmp.Or(failureLabels[s.Health.Cause], "failing") + " since " + s.Health.FailingSince.Format(time.RFC3339)
+				responding = cmp.Or(failureLabels[failure.Cause(s.Health.Cause)], "failing") + " since " + s.Health.FailingSince.Format(time.RFC3339)
 			case !s.Health.AnsweredAt.IsZero():
 				responding = "yes"
 			}
@@ -317,34 +317,34 @@ func serviceText(out io.Writer, s *rest.Service) {
 }
 
 // failureLabels name the causes of failed calls, in the column that says whether a service responds.
-var failureLabels = map[string]string{
-	rm.Slow: "slow", rm.InProgress: "in progress", rm.ErrorInBody: "with errors", rm.WrongResponder: "wrong responder",
-	rm.Unavailable: "unavailable", rm.RecordExpired: "record expired", rm.NoResponse: "not", rm.ErrorResponse: "with errors",
-	rm.RateLimited: "rate-limited", rm.StatusNotFound: "status URL not found",
+var failureLabels = map[failure.Cause]string{
+	failure.Slow: "slow", failure.InProgress: "in progress", failure.ErrorInBody: "with errors", failure.WrongResponder: "wrong responder",
+	failure.Unavailable: "unavailable", failure.RecordExpired: "record expired", failure.NoResponse: "not",
+	failure.ErrorResponse: "with errors", failure.RateLimited: "rate-limited", failure.StatusNotFound: "status URL not found",
 }
 
 func healthText(s *rest.Service) string {
 	h := &s.Health
 	since := h.FailingSince.Format(time.RFC3339)
-	switch {
-	case h.Failures > 0 && h.Cause == rm.Slow:
+	switch cause := failure.Cause(h.Cause); {
+	case h.Failures > 0 && cause == failure.Slow:
 		return fmt.Sprintf("slow since %s, last error: %s; to allow more time: "+
 			"assent service put with --action-timeout, --prepare-timeout or --finish-timeout", since, quoteIfNeeded(h.LastError))
-	case h.Failures > 0 && h.Cause == rm.InProgress:
+	case h.Failures > 0 && cause == failure.InProgress:
 		return fmt.Sprintf("responds with 202 (in progress) since %s; if that means success: assent service put with --done ACTION=200,202",
 			since)
-	case h.Failures > 0 && h.Cause == rm.ErrorInBody:
+	case h.Failures > 0 && cause == failure.ErrorInBody:
 		return fmt.Sprintf("reports errors with a successful status since %s, last error: %s; "+
 			"if they mean success: assent service put with --done-body, --undone-body or --any-body ACTION", since, quoteIfNeeded(h.LastError))
-	case h.Failures > 0 && h.Cause == rm.Unavailable:
+	case h.Failures > 0 && cause == failure.Unavailable:
 		return fmt.Sprintf("unavailable since %s, last error: %s; once it is fixed: assent service wake %s",
 			since, quoteIfNeeded(h.LastError), s.Name)
-	case h.Failures > 0 && h.Cause == rm.RateLimited:
+	case h.Failures > 0 && cause == failure.RateLimited:
 		return fmt.Sprintf("rate-limited since %s, last error: %s; to keep below its limit: assent service put %s --calls-per-second N",
 			since, quoteIfNeeded(h.LastError), s.Name)
 	case h.Failures > 0:
 		state := "failing"
-		if h.Cause == rm.NoResponse {
+		if cause == failure.NoResponse {
 			state = "not responding"
 		}
 		return fmt.Sprintf("%s since %s, %d calls failed, last error: %s; once it is fixed: assent service wake %s",

@@ -13,9 +13,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/server/rest"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 const (
@@ -136,7 +137,7 @@ func (c *serviceExpiredCmd) list(ctx context.Context, api *client) (paths []stri
 		}
 		for _, t := range page.Transactions {
 			for _, b := range t.Branches {
-				if b.Service == c.Name && b.When == afterCommit && rm.Cause(b.LastError) == rm.RecordExpired {
+				if b.Service == c.Name && b.When == afterCommit && wire.ParseCause(b.LastError) == failure.RecordExpired {
 					paths = append(paths, branchPath(t.ID, b.ID))
 				}
 			}
@@ -168,7 +169,7 @@ func (c *serviceExpiredCmd) end(ctx context.Context, api *client, path string) e
 		}
 		lastError = r.Error
 	}
-	if rm.Cause(lastError) == rm.RecordExpired {
+	if wire.ParseCause(lastError) == failure.RecordExpired {
 		return &exitError{exitFailed, errors.New("the service cannot publish expired messages: " +
 			"upgrade its Kafka agent, or submit their payloads again and use --drop")}
 	}

@@ -9,6 +9,8 @@ import (
 
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/server/rest"
+	"github.com/assent-tx/assent/internal/protocol/failure"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 func TestMessageWaitsForTheEchoUntilTheInstanceIsKnownToBeAlive(t *testing.T) {
@@ -35,7 +37,7 @@ func TestMessageWaitsForTheEchoUntilTheInstanceIsKnownToBeAlive(t *testing.T) {
 
 			silent.Store(true)
 			second := a.submit(message)
-			a.await(rm.WrongResponder, func() any { return rm.Cause(branch(second).LastError) })
+			a.await(string(failure.WrongResponder), func() any { return wire.ParseCause(branch(second).LastError) })
 			a.await("done", func() any {
 				register()
 				return branch(second).State

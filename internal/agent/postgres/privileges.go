@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
+	"github.com/assent-tx/assent/internal/sdk/agentlink"
 )
 
 const (
@@ -21,7 +23,7 @@ const schemaAdvice = "have an administrator run the output of `assent schema pos
 
 // privilegeHint returns advice for an agent that cannot start because its role may not create or use its tables.
 func privilegeHint(err error) string {
-	creating, state := strings.Contains(err.Error(), "create tables"), sqlState(err)
+	creating, state := errors.Is(err, agentlink.ErrCreateTables), sqlState(err)
 	switch {
 	case state == noSchemaToCreateIn && creating:
 		return "; the role needs USAGE on a schema on its search path: grant that, and " + schemaAdvice

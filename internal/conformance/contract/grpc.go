@@ -2,19 +2,18 @@ package contract
 
 import (
 	"slices"
-	"strings"
 
 	grpccodes "google.golang.org/grpc/codes"
 
 	"github.com/assent-tx/assent/internal/conformance"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/rm/queue"
-	"github.com/assent-tx/assent/internal/node/rm/remote"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
 // busyCodes are the codes with which a correct method may put off a call, for example while its duplicate is running.
-var busyCodes = []grpccodes.Code{grpccodes.AlreadyExists, grpccodes.ResourceExhausted, grpccodes.Aborted, grpccodes.Unavailable}
+var busyCodes = []grpccodes.Code{grpccodes.AlreadyExists, grpccodes.Aborted, grpccodes.Unavailable}
 
 // sendGRPC is send for a gRPC action. It makes the call with the coordinator's own transport.
 func (in invocation) sendGRPC(phase string) (a response) {
@@ -32,9 +31,7 @@ func (in invocation) sendGRPC(phase string) (a response) {
 	}
 	e := &rm.Endpoint{Actions: map[string]rm.Action{c.Action: *in.target.GRPC}}
 	a.Result, _ = transport.Ask(queue.NewAttempt(suite.target.StepTimeout), c, e)
-	a.busy = a.Kind == rm.Indefinite && slices.ContainsFunc(busyCodes, func(c grpccodes.Code) bool {
-		return strings.HasPrefix(a.Reason, remote.GRPCStatusText(c))
-	})
+	a.busy = a.Kind == rm.Indefinite && (a.Cause == failure.RateLimited || slices.Contains(busyCodes, grpccodes.Code(a.GRPCCode)))
 	switch {
 	case a.Kind == rm.Refused:
 		a.Reason = a.Code + ": " + a.Reason

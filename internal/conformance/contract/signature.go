@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/conformance"
-	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/protocol/signature"
 )
 
@@ -86,7 +86,7 @@ func (b *branch) denied(phase string) {
 }
 
 func (e *env) checkDenied(a response, phase string) {
-	if a.status != http.StatusUnauthorized && a.status != http.StatusForbidden && rm.Cause(a.Reason) != rm.SignatureRefused {
+	if a.status != http.StatusUnauthorized && a.status != http.StatusForbidden && a.Cause != failure.SignatureRefused {
 		e.Fatalf("%s returned %s; want 401 or 403, or gRPC's 7 or 16", phase, a)
 	}
 }

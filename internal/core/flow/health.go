@@ -1,5 +1,7 @@
 package flow
 
+import "github.com/assent-tx/assent/internal/protocol/failure"
+
 const (
 	// OutageUs is how long calls must keep failing before their receiver counts as down. An ordinary restart of the
 	// receiver takes less time, and so does not count.
@@ -21,6 +23,7 @@ type Health struct {
 	// not FailedUs.
 	FailedUs  int64
 	LastError string
+	LastCause failure.Cause
 
 	probeUs int64
 }
@@ -29,13 +32,13 @@ type Health struct {
 func (h *Health) Responded(nowUs int64) { *h = Health{RespondedUs: nowUs, FailedUs: h.FailedUs} }
 
 // Failed records a call that got no usable response.
-func (h *Health) Failed(nowUs int64, why string) {
+func (h *Health) Failed(nowUs int64, cause failure.Cause, why string) {
 	h.Failures++
 	if h.Failures == 1 {
 		h.FailingUs = max(nowUs, 1)
 	}
 	h.FailedUs = nowUs
-	h.LastError = why
+	h.LastCause, h.LastError = cause, why
 }
 
 // Failing reports whether the latest call failed.

@@ -3,6 +3,7 @@ package shard
 import (
 	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
@@ -54,9 +55,9 @@ func (f *failingChecks) noteLocalCheck(ev *CallDone, nowUs int64) {
 		f.outage.Responded(nowUs)
 		f.silentUs = nowUs
 		delete(f.unanswered, ev.ID)
-	case ev.Unsent: // the call never left this node's queue, so the service has not failed
+	case ev.Cause == failure.Unsent: // the call never left this node's queue, so the service has not failed
 	default:
-		f.outage.Failed(nowUs, ev.Reason)
+		f.outage.Failed(nowUs, ev.Cause, ev.Reason)
 	}
 }
 

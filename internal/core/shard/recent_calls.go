@@ -2,6 +2,7 @@ package shard
 
 import (
 	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
@@ -43,7 +44,7 @@ type recentCalls struct {
 	firstSilenceUs, lastSilenceUs, intermittentUs int64
 
 	prepareError    string // of the latest failed prepare
-	prepareOverdue  bool   // that prepare had no vote at its transaction's timeout, and so has no error
+	prepareCause    failure.Cause
 	prepareFailedUs int64
 }
 
@@ -131,7 +132,7 @@ func (s *Shard) missedTimeout(ev *CallDone) bool {
 	delete(s.participants.overdue, call)
 	hadUs := ev.TookUs - (s.now.MonoUs - p.timedOutUs) // from sending the prepare to the timeout
 	switch {
-	case hadUs <= 0, ev.LockConflict, ev.Retryable:
+	case hadUs <= 0, ev.Cause == failure.LockConflict, ev.Retryable:
 		return false
 	case ev.Answer == Indefinite:
 		return true
@@ -146,7 +147,7 @@ func (s *Shard) countCall(c *recentCalls, ev *CallDone, missedTimeout bool) {
 	now := s.now.MonoUs
 	counts := c.slot(now)
 	counts.Calls++
-	if ev.Throttled {
+	if ev.Cause == failure.RateLimited {
 		counts.RateLimited++
 	}
 	var b *branchRun
@@ -163,12 +164,12 @@ func (s *Shard) countCall(c *recentCalls, ev *CallDone, missedTimeout bool) {
 	switch {
 	case ev.Phase != PhasePrepare:
 	case missedTimeout:
-		c.prepareError, c.prepareOverdue, c.prepareFailedUs = "", true, now
+		c.prepareError, c.prepareCause, c.prepareFailedUs = "", failure.VoteOverdue, now
 		counts.FailedPrepares++
-	case ev.Answer != Indefinite || ev.LockConflict:
+	case ev.Answer != Indefinite || ev.Cause == failure.LockConflict:
 		counts.HandledPrepares++
 	case awaited:
-		c.prepareError, c.prepareOverdue, c.prepareFailedUs = ev.Reason, false, now
+		c.prepareError, c.prepareCause, c.prepareFailedUs = ev.Reason, ev.Cause, now
 		if b.failures == 0 {
 			counts.FailedPrepares++
 		}

@@ -3,6 +3,8 @@ package shard
 import (
 	"strings"
 	"testing"
+
+	"github.com/assent-tx/assent/internal/protocol/failure"
 )
 
 func TestRecentCallsCountEachFailedPrepareOnce(t *testing.T) {
@@ -11,11 +13,11 @@ func TestRecentCallsCountEachFailedPrepareOnce(t *testing.T) {
 		failed, handled bool
 	}{
 		"an error":        {CallDone{Reason: "full", Contact: ContactResponse}, true, false},
-		"a 429":           {CallDone{Reason: "full", Contact: ContactResponse, Throttled: true}, true, false},
+		"a 429":           {CallDone{Reason: "full", Contact: ContactResponse, Cause: failure.RateLimited}, true, false},
 		"no response":     {CallDone{Reason: "full", Contact: ContactNone}, true, false},
-		"a lock conflict": {CallDone{Reason: "locked", Contact: ContactResponse, LockConflict: true}, false, true},
+		"a lock conflict": {CallDone{Reason: "locked", Contact: ContactResponse, Cause: failure.LockConflict}, false, true},
 		"sold out":        {CallDone{Answer: VoteNo, Contact: ContactResponse}, false, true},
-		"never sent":      {CallDone{Undelivered: true, Unsent: true}, false, false},
+		"never sent":      {CallDone{Undelivered: true, Cause: failure.Unsent}, false, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			const transactions = 3
@@ -44,7 +46,7 @@ func TestRecentCallsCountEachFailedPrepareOnce(t *testing.T) {
 				t.Fatalf("%d prepares and %d failures, want retries and then successful rollbacks", prepares, h.Failures)
 			}
 			if c.failed && (got.FailedPrepares != transactions || h.PrepareError != "full") || !c.failed && got.FailedPrepares != 0 ||
-				(got.HandledPrepares > 0) != c.handled || (int(got.RateLimited) == prepares) != c.result.Throttled {
+				(got.HandledPrepares > 0) != c.handled || (int(got.RateLimited) == prepares) != (c.result.Cause == failure.RateLimited) {
 				t.Errorf("after %d prepares: %+v, and the error %q", prepares, got, h.PrepareError)
 			}
 			if later := d.s.RecentCalls("a", d.nowUs+recentSlots*recentSlotUs); later != (RecentCalls{}) {
@@ -76,11 +78,11 @@ func TestPrepareWithoutAVoteAtTheTimeoutIsAFailure(t *testing.T) {
 		"no response":             {result: CallDone{Contact: ContactNone, TookUs: wholeTimeoutUs}, failed: 1},
 		"a late yes":              {result: CallDone{Answer: VoteYes, TookUs: wholeTimeoutUs}, failed: 1},
 		"a no after the rollback": {result: CallDone{Answer: VoteNo, TookUs: wholeTimeoutUs}, failed: 1},
-		"a lock conflict":         {result: CallDone{LockConflict: true, TookUs: wholeTimeoutUs}, handled: 1},
+		"a lock conflict":         {result: CallDone{Cause: failure.LockConflict, TookUs: wholeTimeoutUs}, handled: 1},
 		"a no for a conflict":     {result: CallDone{Answer: VoteNo, Retryable: true, TookUs: wholeTimeoutUs}, handled: 1},
 		"sent at the last moment": {result: CallDone{Answer: VoteYes, TookUs: 150_000}, handled: 1},
 		"sent after the timeout":  {result: CallDone{Contact: ContactNone, TookUs: 50_000}},
-		"never sent":              {result: CallDone{Undelivered: true, Unsent: true}},
+		"never sent":              {result: CallDone{Undelivered: true, Cause: failure.Unsent}},
 		"the client rolls back":   {result: CallDone{Contact: ContactNone, TookUs: wholeTimeoutUs}, rolledBack: true},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -100,7 +102,7 @@ func TestPrepareWithoutAVoteAtTheTimeoutIsAFailure(t *testing.T) {
 			done.ID, done.Branch, done.Phase, done.Attempt, done.Term = id, prepare.Branch, PhasePrepare, prepare.Attempt, prepare.Term
 			d.step(&done)
 			got, h := d.s.RecentCalls("a", d.nowUs), d.s.Health("a")
-			if got.FailedPrepares != c.failed || got.HandledPrepares != c.handled || h.PrepareOverdue != (c.failed > 0) {
+			if got.FailedPrepares != c.failed || got.HandledPrepares != c.handled || (h.PrepareCause == failure.VoteOverdue) != (c.failed > 0) {
 				t.Errorf("recent calls = %+v, health = %+v", got, h)
 			}
 			if other := d.s.RecentCalls("b", d.nowUs); other.FailedPrepares != 0 || len(d.s.participants.overdue) != 0 {

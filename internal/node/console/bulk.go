@@ -18,8 +18,8 @@ const (
 	maxFormBytes    = 1 << 20
 )
 
-// failure is the error for one transaction of a bulk action.
-type failure struct {
+// bulkFailure is the error for one transaction of a bulk action.
+type bulkFailure struct {
 	ID      string
 	Problem *reason.Error
 }
@@ -27,7 +27,7 @@ type failure struct {
 // forEach calls do concurrently for each target, which is an id or id/branch. It returns the number of calls
 // that succeeded and appends the others to t.Failures.
 func (v *pageRequest) forEach(ctx context.Context, targets []string, t *flash, do func(id, branch string) error) (done int) {
-	failures := make([]failure, len(targets))
+	failures := make([]bulkFailure, len(targets))
 	var g errgroup.Group
 	g.SetLimit(bulkConcurrency)
 	for i, target := range targets {

@@ -14,7 +14,7 @@ type flash struct {
 	Grave      bool
 	Undo       string // URL of the form that reverts the action
 
-	Failures []failure `json:"-"` // shown on a separate page instead of being stored in the cookie
+	Failures []bulkFailure `json:"-"` // shown on a separate page instead of being stored in the cookie
 }
 
 const (

@@ -4,13 +4,13 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/node/findings"
-	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 func TestOnlyAServiceWithoutAResponseIsUnresponsive(t *testing.T) {
-	for cause, want := range map[string]string{
-		rm.NoResponse: "Unresponsive", rm.ErrorResponse: "Failing", rm.Unavailable: "Failing", "": "Failing", rm.Slow: "Slow", rm.RateLimited: "Rate limited",
+	for cause, want := range map[failure.Cause]string{
+		failure.NoResponse: "Unresponsive", failure.ErrorResponse: "Failing", failure.Unavailable: "Failing", "": "Failing", failure.Slow: "Slow", failure.RateLimited: "Rate limited",
 	} {
 		row := serviceRow{&wire.Service{Health: wire.ServiceHealth{Failures: 2, Cause: cause}}, &findings.Brief{Kind: findings.ServiceSilent, Severity: findings.Critical}}
 		if _, _, label := row.state(); label != want {

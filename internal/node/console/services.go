@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/assent-tx/assent/internal/node/findings"
-	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -58,10 +58,10 @@ var serviceKinds = map[findings.Kind]string{
 }
 
 // failureLabels replace the label of a service to which all calls fail, by the cause of the latest failure.
-var failureLabels = map[string]string{rm.NoResponse: "Unresponsive", rm.Slow: "Slow", rm.RateLimited: "Rate limited"}
+var failureLabels = map[failure.Cause]string{failure.NoResponse: "Unresponsive", failure.Slow: "Slow", failure.RateLimited: "Rate limited"}
 
 // failing reports whether the latest call failed. A service that responds with 202 is working.
-func failing(h *wire.ServiceHealth) bool { return h.Failures > 0 && h.Cause != rm.InProgress }
+func failing(h *wire.ServiceHealth) bool { return h.Failures > 0 && h.Cause != failure.InProgress }
 
 // Failing reports whether the latest call failed.
 func (s serviceRow) Failing() bool { return failing(&s.Health) }
@@ -85,7 +85,7 @@ func (s serviceRow) state() (rank int, class, label string) {
 		return 1, "warn care", "Failing"
 	case s.State != wire.ServiceActive:
 		return 2, "wait", codeLabel(s.State)
-	case s.Health.Cause == rm.InProgress:
+	case s.Health.Cause == failure.InProgress:
 		return 2, "run", "Working"
 	case f != nil:
 		return 2, "note", s.findingLabel()

@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 )
 
 func wakeService(ctx context.Context, v *pageRequest) (flash, error) {
@@ -17,7 +17,7 @@ func wakeService(ctx context.Context, v *pageRequest) (flash, error) {
 		return flash{Text: "A sweep of " + name + " has started.", More: "The finding clears if the sweep finds no problems."}, nil
 	case w.Asked == 0:
 		return flash{Text: "There is nothing to retry at " + name + " right now."}, nil
-	case w.Answered == 0 && w.Service.Health.Cause == rm.NoResponse:
+	case w.Answered == 0 && w.Service.Health.Cause == failure.NoResponse:
 		return flash{Text: name + " is still not responding.", Said: w.Error, Grave: true}, nil
 	case w.Answered == 0:
 		return flash{Text: "Calls to " + name + " still fail.", Said: w.Error, Grave: true}, nil

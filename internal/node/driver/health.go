@@ -5,6 +5,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -27,7 +28,7 @@ func (d *Driver) addHealth(u *wire.Use, sh *shard.Shard, at uint32, service stri
 		InFlight: sent, Waiting: h.Asked - sent + h.Paused, RetryAt: unixMs(h.RetryMs), Cause: causeOf(&h),
 		InDoubt: h.InDoubt, InDoubtSince: unixMs(h.InDoubtMs), Stuck: h.Stuck,
 		FailingMessages: h.FailingMessages, MessagesFailingSince: unixMs(h.MessagesFailingMs), MessageError: h.MessageError,
-		QueuedMessages: h.QueuedMessages, OutboxPercent: h.OutboxPercent,
+		QueuedMessages: h.QueuedMessages, OutboxPercent: h.OutboxPercent, LastCause: h.LastCause, MessageCause: h.MessageCause,
 		FailingChecks: h.FailingChecks, ChecksFailingSince: unixMs(h.ChecksFailingMs), Heard: unixMs(h.HeardMs),
 	}
 	recent := sh.RecentCalls(service, d.now().MonoUs)
@@ -36,25 +37,26 @@ func (d *Driver) addHealth(u *wire.Use, sh *shard.Shard, at uint32, service stri
 		FailedPrepares: int(recent.FailedPrepares), HandledPrepares: int(recent.HandledPrepares),
 		Intermittent: time.Duration(recent.IntermittentUs) * time.Microsecond,
 	}
-	if h.PrepareOverdue {
-		h.PrepareError = rm.VoteOverdue
+	if h.PrepareCause == failure.VoteOverdue {
+		h.PrepareError = wire.VoteOverdue
 	}
 	if recent.FailedPrepares > 0 {
 		u.Health.Recent.PrepareError, u.Health.Recent.PrepareFailed = h.PrepareError, unixMs(h.PrepareFailedMs)
+		u.Health.Recent.PrepareCause = h.PrepareCause
 	}
 	u.Health.Outbox, _ = sh.State().MailAt(service)
 	u.Health.Cleanup = d.runners[at].heldCleanup(service)
 }
 
-// causeOf returns the code for a service's last error.
-func causeOf(h *shard.Health) string {
-	switch cause := rm.Cause(h.LastError); {
+// causeOf returns the cause that the API reports for a service. A refusal that is retried has only the service's own text.
+func causeOf(h *shard.Health) failure.Cause {
+	switch cause := wire.CauseOf(h.LastCause, h.LastError).Public(); {
 	case cause != "" || h.Failures == 0:
 		return cause
 	case h.Contact == shard.ContactNone:
-		return rm.NoResponse
+		return failure.NoResponse
 	case h.Contact == shard.ContactResponse:
-		return rm.ErrorResponse
+		return failure.ErrorResponse
 	}
 	return ""
 }
@@ -70,13 +72,13 @@ const maxIntermittentSilence = 30 * time.Second
 func mergeHealth(s *wire.Service, parts []wire.Use) {
 	s.Add(parts)
 	h := &s.Health
-	if h.Cause != rm.NoResponse {
+	if h.Cause != failure.NoResponse {
 		return
 	}
 	intermittent, silence := h.Recent.Intermittent, time.Duration(0)
 	for i := range parts {
 		p := &parts[i]
-		if p.Health.Cause != rm.NoResponse || p.Failed.Before(h.Heard) {
+		if p.Health.Cause != failure.NoResponse || p.Failed.Before(h.Heard) {
 			continue
 		}
 		silence = max(silence, min(p.Failed.Sub(h.Heard), p.Failed.Sub(h.FailingSince)))
@@ -93,7 +95,7 @@ func contactOf(r *rm.Result) shard.Contact {
 	switch {
 	case r.Responded || r.Kind != rm.Indefinite:
 		return shard.ContactResponse
-	case r.Silent:
+	case r.Cause == failure.Silent:
 		return shard.ContactNone
 	}
 	return shard.ContactUnknown

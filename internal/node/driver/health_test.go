@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -13,7 +13,7 @@ func TestServiceThatRespondsToOtherCallsIsNotDown(t *testing.T) {
 	// silent is a shard whose calls got no response between two times.
 	silent := func(heard, from, to int, intermittent time.Duration) wire.Use {
 		return wire.Use{Failed: at(to), Health: wire.ServiceHealth{
-			Failures: 2, FailingSince: at(from), Heard: at(heard), Cause: rm.NoResponse, Recent: wire.RecentCalls{Intermittent: intermittent},
+			Failures: 2, FailingSince: at(from), Heard: at(heard), Cause: failure.NoResponse, Recent: wire.RecentCalls{Intermittent: intermittent},
 		}}
 	}
 	served := func(heard int, intermittent time.Duration) wire.Use {
@@ -33,7 +33,7 @@ func TestServiceThatRespondsToOtherCallsIsNotDown(t *testing.T) {
 		"it was intermittent, and then stopped":      {[]wire.Use{silent(0, 1, 31, time.Hour)}, true},
 	} {
 		var s wire.Service
-		if mergeHealth(&s, c.parts); (s.Health.Cause == rm.NoResponse) != c.down || s.Health.Failures != 2 {
+		if mergeHealth(&s, c.parts); (s.Health.Cause == failure.NoResponse) != c.down || s.Health.Failures != 2 {
 			t.Errorf("%s: health = %+v, want down = %t", name, s.Health, c.down)
 		}
 	}

@@ -100,8 +100,7 @@ func (d *Driver) addInstanceHealth(ctx context.Context, services []wire.Service)
 			for j := range batch[i].Instances {
 				instance := &batch[i].Instances[j]
 				instance.Renewed = unixMs(renewed[wire.InstanceRef{Service: batch[i].Name, Instance: instance.Name}])
-				f := failures[instance.Name]
-				instance.Health = wire.InstanceHealth{FailingSince: f.Since, LastError: f.Error, Confirmed: f.Confirmed}
+				instance.Health = failures[instance.Name]
 				if e := d.registry.Load().find(batch[i].Name); e != nil && !instance.Health.FailingSince.IsZero() {
 					instance.Irreplaceable = e.service.Irreplaceable(storedInstanceName(instance.Name))
 				}

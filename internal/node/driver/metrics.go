@@ -388,7 +388,7 @@ func (d *Driver) observe(idx uint32, e *shard.Notice, span *telemetry.Span) {
 	case shard.NoticeStuck:
 		d.logOf(span).Error(
 			"STUCK: an action of an aborted transaction cannot be undone; the undo is retried until it succeeds or an operator settles it",
-			"transaction", e.ID.String(), "service", e.Service, "error", wire.Cause(e.Text))
+			"transaction", e.ID.String(), "service", e.Service, "error", wire.Redact(e.Text))
 	case shard.NoticeLeading:
 		d.log.Info("leading", "shard", idx, "open_transactions", e.N)
 	case shard.NoticeFollowing:
@@ -416,10 +416,10 @@ func (d *Driver) observe(idx uint32, e *shard.Notice, span *telemetry.Span) {
 		case e.N < 4 || e.N&(e.N-1) != 0:
 		case e.Phase == shard.PhaseDo: // in a saga or the outbox, retries may continue for weeks
 			d.logOf(span).Warn("an action is not done yet",
-				"transaction", e.ID.String(), "service", e.Service, "failures", e.N, "error", wire.Cause(e.Text))
+				"transaction", e.ID.String(), "service", e.Service, "failures", e.N, "error", wire.Redact(e.Text))
 		case e.Phase == shard.PhaseCommit || e.Phase == shard.PhaseRollback || e.Phase == shard.PhaseUndo:
 			d.logOf(span).Warn("a decided branch is not acknowledged yet",
-				"transaction", e.ID.String(), "service", e.Service, "phase", e.Phase.String(), "failures", e.N, "error", wire.Cause(e.Text))
+				"transaction", e.ID.String(), "service", e.Service, "phase", e.Phase.String(), "failures", e.N, "error", wire.Redact(e.Text))
 		}
 	case shard.NoticeDeadlock:
 		d.log.Info("deadlock broken", "shard", idx, "victim", e.ID.String(), "cycle", e.Text)

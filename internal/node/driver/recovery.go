@@ -66,7 +66,7 @@ func (d *Driver) EndAuditedOrphan(ctx context.Context, q wire.AuditedOrphan) (bo
 	if _, err := d.EndOrphan(ctx, b); err != nil {
 		// Return only the error's general cause. The service's full error text may quote data that the caller must not see.
 		return false, reason.New(reason.OutcomeUnknown, "repeat the request; if a reservation's statements fail, use: assent txn repair",
-			"service %q has not ended branch %d: %s", b.Service, b.Branch, wire.Cause(err.Error()))
+			"service %q has not ended branch %d: %s", b.Service, b.Branch, wire.Redact(err.Error()))
 	}
 	return true, nil
 }

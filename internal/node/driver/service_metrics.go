@@ -8,7 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
@@ -155,9 +155,9 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 		var silent, refusing float64
 		switch {
 		case h.Failures < 2: // a single failure is noise
-		case h.Cause == rm.InProgress: // the service is working on a long step
-		case h.Cause == rm.RecordExpired && h.FailingMessages > 0: // individual messages fail, but the service works
-		case h.Cause == rm.SignatureRefused:
+		case h.Cause == failure.InProgress: // the service is working on a long step
+		case h.Cause == failure.RecordExpired && h.FailingMessages > 0: // individual messages fail, but the service works
+		case h.Cause == failure.SignatureRefused:
 			refusing = secondsSince(h.FailingSince)
 		default:
 			silent = secondsSince(h.FailingSince)
@@ -240,8 +240,8 @@ func (d *Driver) servicesHere(ctx context.Context) ([]wire.Service, error) {
 // or the zero time if none is failing.
 func (d *Driver) instanceFailingSince(service string) (since time.Time) {
 	for _, f := range d.instanceFailures(service) { // order does not matter: the earliest wins
-		if !f.Since.IsZero() && (since.IsZero() || f.Since.Before(since)) {
-			since = f.Since
+		if !f.FailingSince.IsZero() && (since.IsZero() || f.FailingSince.Before(since)) {
+			since = f.FailingSince
 		}
 	}
 	return since

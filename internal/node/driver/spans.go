@@ -131,7 +131,7 @@ func (t *tracedCall) answered(c *rm.Call, res *rm.Result) *telemetry.Span {
 		f.Attributes = append(f.Attributes, attribute.String("assent.action", c.Action))
 	}
 	if res.Kind == rm.Indefinite || res.Kind == rm.Contradicts {
-		f.Failure = cmp.Or(wire.Cause(res.Reason), res.Kind.String())
+		f.Failure = cmp.Or(wire.Redact(res.Reason), res.Kind.String())
 	}
 	t.span.Send(f)
 	return t.span

@@ -5,7 +5,6 @@ import (
 	"context"
 
 	"github.com/assent-tx/assent/internal/core/txn"
-	"github.com/assent-tx/assent/internal/node/rm/queue"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -21,20 +20,17 @@ func (d *Driver) FailingInstances() (wire.FailingInstances, error) {
 	reg := d.registry.Load()
 	failing := wire.FailingInstances{RegistryIndex: reg.index, ByService: map[string]map[string]wire.InstanceHealth{}}
 	for service := range reg.byName.Scan {
-		for instance, f := range d.instanceFailures(service) { // order does not matter: the result is a map
-			if failing.ByService[service] == nil {
-				failing.ByService[service] = map[string]wire.InstanceHealth{}
-			}
-			failing.ByService[service][instance] = wire.InstanceHealth{FailingSince: f.Since, LastError: f.Error, Confirmed: f.Confirmed}
+		if failures := d.instanceFailures(service); len(failures) > 0 {
+			failing.ByService[service] = failures
 		}
 	}
 	return failing, nil
 }
 
 // instanceFailures returns the failures of this node's calls to a service, by instance.
-func (d *Driver) instanceFailures(service string) map[string]queue.Failure {
+func (d *Driver) instanceFailures(service string) map[string]wire.InstanceHealth {
 	calls, ok := d.caller.(interface {
-		Failures(service string) map[string]queue.Failure
+		Failures(service string) map[string]wire.InstanceHealth
 	})
 	if !ok {
 		return nil

@@ -47,10 +47,10 @@ func (s *Snapshot) agentsDown() (all []Finding) {
 		if s.At.Sub(a.Since) < agentStartAge {
 			f.Severity = Notice
 		}
-		if t := troubleOf(a.Error); t != nil {
-			f.Ways = slices.Insert(f.Ways, 0, Way{Case: t.when, Advice: t.advice})
-		}
-		if strings.Contains(a.Error, "the database belongs to coordinator") {
+		problem := wire.ParseServerProblem(a.Error)
+		if r, known := serverRemedies[problem]; known {
+			f.Ways = slices.Insert(f.Ways, 0, Way{Case: r.when, Advice: r.advice})
+		} else if problem == wire.OtherCoordinator {
 			f.Ways = otherCoordinatorRemedies(where)
 		}
 		all = append(all, f)

@@ -32,7 +32,7 @@ func (s *Snapshot) checksFailing() (all []Finding) {
 			Ways: []Way{wakeRemedy(name, "It can be fixed", "Check its log and fix the error.")},
 		}
 		if t, lastError := firstFailingCheck(s.checks[name]); t != nil {
-			f.Said, f.Ways = lastError, append(append(remedies(v, lastError), f.Ways...), decideCheckRemedy(t))
+			f.Said, f.Ways = lastError, append(append(remedies(v, wire.ParseCause(lastError), lastError), f.Ways...), decideCheckRemedy(t))
 			if t.AwaitsLocalCommit {
 				f.describeLocalCommits(t, h.FailingChecks)
 			}

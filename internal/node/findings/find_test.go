@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/test/support/bubble"
 )
@@ -69,13 +70,13 @@ func (w *world) Transactions(_ context.Context, q wire.ListQuery) (wire.Transact
 func ago(d time.Duration) time.Time { return time.Now().Add(-d) }
 
 func (w *world) silent(d time.Duration) {
-	w.a.Health = wire.ServiceHealth{Failures: 2, FailingSince: ago(d), LastError: "connection refused", Cause: rm.NoResponse, InDoubt: 212, InDoubtSince: ago(d)}
+	w.a.Health = wire.ServiceHealth{Failures: 2, FailingSince: ago(d), LastError: "connection refused", Cause: failure.NoResponse, InDoubt: 212, InDoubtSince: ago(d)}
 }
 
 // fails is like silent, for a service whose calls end with a response or a timeout.
 func (w *world) fails(d time.Duration, lastError string) {
 	w.silent(d)
-	w.a.Health.LastError, w.a.Health.Cause = lastError, cmp.Or(rm.Cause(lastError), rm.ErrorResponse)
+	w.a.Health.LastError, w.a.Health.Cause = lastError, cmp.Or(wire.ParseCause(lastError).Public(), failure.ErrorResponse)
 }
 
 var timedOut = rm.TimedOut(rm.Commit, time.Second).Reason
@@ -147,7 +148,7 @@ var cases = []struct {
 		w.queue("b", "prepared", "p", "t4")
 	}},
 	{"but no other queue", "critical service_silent a, warning key_queue b", "txn get h", func(w *world) { w.silent(time.Hour); w.queue("b", "k", "h", "t") }},
-	{"signature", "critical service_refusing a", "service key a", func(w *world) { w.silent(time.Hour); w.a.Health.Cause = rm.SignatureRefused }},
+	{"signature", "critical service_refusing a", "service key a", func(w *world) { w.silent(time.Hour); w.a.Health.Cause = failure.SignatureRefused }},
 	{"undo", "critical undo_stuck a", "undo 212 actions", func(w *world) { w.fails(time.Hour, "status 500"); w.a.Health.Stuck = 212 }},
 	{"one branch", "critical not_delivered a", "disk full", func(w *world) {
 		w.a.Health = wire.ServiceHealth{InDoubt: 1, InDoubtSince: ago(overdueAfter)}
@@ -191,7 +192,7 @@ var cases = []struct {
 		w.fails(time.Hour, timedOut)
 		w.a.Health.InDoubt, w.a.OpenTransactions = 0, 0
 	}},
-	{"errors with 200", "critical service_silent a", "any_body", func(w *world) { w.fails(time.Hour, rm.FailedInBody("status 200", "a page", "any_body", "").Reason) }},
+	{"errors with 200", "critical service_silent a", "any_body", func(w *world) { w.fails(time.Hour, "error in the body of a response with status 200: a page") }},
 	{"a new address keeps require_outcome", "critical service_silent a", "--base URL --require-outcome", func(w *world) {
 		w.silent(time.Hour)
 		w.a.Identity, w.a.RequireOutcome = "", true
@@ -229,7 +230,7 @@ var cases = []struct {
 		w.fails(restartGrace, "status 429")
 		w.a.Health.Recent = wire.RecentCalls{Calls: 100, RateLimited: 100}
 	}},
-	{"a long step", "", "", func(w *world) { w.silent(time.Hour); w.a.Health.Cause, w.a.Health.InDoubt = rm.InProgress, 0 }},
+	{"a long step", "", "", func(w *world) { w.silent(time.Hour); w.a.Health.Cause, w.a.Health.InDoubt = failure.InProgress, 0 }},
 	{"a check waits", "critical service_silent a", "1 transaction is waiting for a check", func(w *world) {
 		w.silent(time.Hour)
 		w.a.Actions = []wire.Action{{Name: "stored"}}

@@ -4,20 +4,19 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 func TestGRPCErrorsHaveTheirOwnRemedies(t *testing.T) {
 	for want, lastError := range map[string]string{
 		"--refused":          "gRPC status 5 (NOT_FOUND), " + wire.CodeUnlisted + ": no such card",
-		"--done-body":        rm.FailedInBody("gRPC status 0 (OK)", "an error", "done_bodies", "").Reason,
+		"--done-body":        "error in the body of a response with gRPC status 0 (OK): an error",
 		"undo_request":       "not sent: " + wire.Unencodable,
 		"grpcs://":           wire.NotGRPC,
 		"behind the proxy":   "gRPC status 14 (UNAVAILABLE): 502",
 		"--calls-per-second": "gRPC status 8 (RESOURCE_EXHAUSTED)",
 	} {
-		if ways := remedies(&wire.Service{}, lastError); len(ways) == 0 || !strings.Contains(ways[0].Advice+ways[0].Command, want) {
+		if ways := remedies(&wire.Service{}, "", lastError); len(ways) == 0 || !strings.Contains(ways[0].Advice+ways[0].Command, want) {
 			t.Errorf("%s: got %+v, want %q", lastError, ways, want)
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
@@ -32,8 +32,8 @@ func (s *Snapshot) instanceFindings() (all []Finding) {
 // reportedAfter returns how long an instance must have been failing. A dead one gets the time to expire, unless its
 // service needs it. One that responds or accepts connections is alive, and may never expire.
 func reportedAfter(h *wire.InstanceHealth, needed bool) time.Duration {
-	cause := rm.Cause(h.LastError)
-	if cause == rm.Unavailable || h.Confirmed && (needed || cause == rm.Slow || cause == rm.SignatureRefused) {
+	cause := wire.CauseOf(h.LastCause, h.LastError)
+	if cause == failure.Unavailable || h.Confirmed && (needed || cause == failure.Slow || cause == failure.SignatureRefused) {
 		return restartGrace
 	}
 	return instanceFailureAge
@@ -60,7 +60,9 @@ func (s *Snapshot) lacksInstances(v *wire.Service) bool {
 func (s *Snapshot) mayBeScaledToZero(v *wire.Service) bool {
 	running, missing := s.agentNodes(v.Name)
 	isCheck := func(a wire.Action) bool { return localcommit.IsCheck(a.Name) }
-	isAlive := func(in wire.Instance) bool { return !in.Health.Confirmed || rm.Cause(in.Health.LastError) != "" }
+	isAlive := func(in wire.Instance) bool {
+		return !in.Health.Confirmed || wire.CauseOf(in.Health.LastCause, in.Health.LastError).Public() != ""
+	}
 	agent := len(running)+len(missing) > 0 || slices.ContainsFunc(v.Actions, isCheck)
 	idle := !failingCalls(&v.Health) && v.OpenTransactions+v.Health.InDoubt+v.Health.Outbox == 0
 	return idle && !agent && !slices.ContainsFunc(v.Instances, isAlive)
@@ -103,7 +105,8 @@ func (s *Snapshot) instancesFailing(v *wire.Service) []Finding {
 			goneInstanceRemedy(v, first),
 		},
 	}
-	if rm.Cause(f.Said) == rm.Unavailable {
+	cause := wire.CauseOf(first.Health.LastCause, f.Said)
+	if cause == failure.Unavailable {
 		f.Outlook = "This clears when a call or a probe of the instance succeeds."
 		f.Ways[0] = Way{
 			Case:    "It cannot use its server",
@@ -111,11 +114,11 @@ func (s *Snapshot) instancesFailing(v *wire.Service) []Finding {
 			Command: "assent service get " + v.Name,
 		}
 	}
-	if needed && mayHaveAgent(v) && rm.Cause(f.Said) == "" {
+	if needed && mayHaveAgent(v) && cause.Public() == "" {
 		f.Ways = slices.Insert(f.Ways, 1, restartWithConfig)
 	}
-	if troubleOf(f.Said) != nil {
-		f.Ways = append(remedies(v, f.Said), f.Ways...)
+	if cause == failure.OutcomeRequired || cause == failure.BodyUndescribed || wire.ParseServerProblem(f.Said) != 0 {
+		f.Ways = append(remedies(v, cause, f.Said), f.Ways...)
 	}
 	if s.mayBeScaledToZero(v) {
 		f.Severity, f.Outlook = Notice, "This is expected if the service was scaled to zero. No transaction is waiting for it."

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -30,8 +30,8 @@ func (s *Snapshot) messagesFailing(v *wire.Service) []Finding {
 		NotAffected: "Their transactions are committed and hold no locks.",
 		Outlook:     "Assent retries each one until it succeeds or you drop it.",
 	}
-	cause := rm.Cause(h.MessageError)
-	if cause == rm.RecordExpired {
+	cause := wire.CauseOf(h.MessageCause, h.MessageError)
+	if cause == failure.RecordExpired {
 		f.Cause += ": it no longer knows whether it had " + plural(h.FailingMessages, "it", "them") + " before a restore"
 		f.Outlook = "Retrying does not help."
 		f.Ways = []Way{
@@ -48,13 +48,13 @@ func (s *Snapshot) messagesFailing(v *wire.Service) []Finding {
 		}
 		return []Finding{f}
 	}
-	if cause == rm.InProgress {
+	if cause == failure.InProgress {
 		f.Cause = name + " is still responding with 202 to " + count(h.FailingMessages, "message")
 		if failing < longJobAge {
 			f.Severity = Notice
 		}
 	}
-	f.Ways = append(remedies(v, h.MessageError),
+	f.Ways = append(remedies(v, cause, h.MessageError),
 		Way{
 			Case:    "The service can be fixed",
 			Advice:  "Fix it, then retry the message.",

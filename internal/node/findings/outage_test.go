@@ -22,7 +22,7 @@ func TestUnavailableInstanceIsReportedSoonerThanADeadOne(t *testing.T) {
 func TestUnavailableServiceIsReportedWithItsCause(t *testing.T) {
 	w := calm()
 	said := rm.Outage("the server has appendfsync everysec").Reason
-	w.a.Health = wire.ServiceHealth{Failures: minFailures, FailingSince: time.Now(), LastError: said, Cause: rm.Cause(said)}
+	w.a.Health = wire.ServiceHealth{Failures: minFailures, FailingSince: time.Now(), LastError: said, Cause: wire.ParseCause(said)}
 	f := (&Snapshot{At: time.Now()}).failing(ServiceSilent, &w.a, &waits{})
 	if f.Said != said || !strings.Contains(f.Cause, "unable to use its server") {
 		t.Errorf("finding = %+v, want an outage that quotes %q", f, said)

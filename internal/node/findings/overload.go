@@ -8,7 +8,7 @@ import (
 	"strconv"
 
 	"github.com/assent-tx/assent/internal/core/flow"
-	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -116,13 +116,13 @@ func describeOverload(o *wire.Overload, node string, v *wire.Service) (what stri
 	atService := cause == flow.CauseServiceDown || cause == flow.CauseService || cause == flow.CauseBacklog
 	share := v.Health.Recent.RateLimitedShare()
 	// A few 429s do not explain the overload of a service with a declared rate.
-	limited := share >= rateLimitedWarning || v.DeclaredRate() == 0 && (share > 0 || v.Health.Cause == rm.RateLimited)
+	limited := share >= rateLimitedWarning || v.DeclaredRate() == 0 && (share > 0 || v.Health.Cause == failure.RateLimited)
 	if atService && limited {
 		return o.Service + " responds with " + v.RateLimitStatus(), rateRemedy(v)
 	}
 	switch cause {
 	case flow.CauseServiceDown:
-		if v.Health.Cause == rm.NoResponse {
+		if v.Health.Cause == failure.NoResponse {
 			return o.Service + " is down", serviceDownRemedy
 		}
 		return "Calls to " + o.Service + " keep failing", serviceFailingRemedy

@@ -3,7 +3,7 @@ package findings
 import (
 	"fmt"
 
-	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -32,13 +32,13 @@ func preparesFailing(v *wire.Service) Finding {
 		NotAffected: "Transactions that do not use " + name + " still complete. No decision is lost.",
 		Outlook:     "This clears when it votes on a prepare, or after a minute without new transactions.",
 	}
-	for _, w := range remedies(v, recent.PrepareError) {
+	for _, w := range remedies(v, recent.PrepareCause, recent.PrepareError) {
 		if w.Action == Wake { // no call may be left to retry
 			w = Way{Case: w.Case, Advice: w.Advice}
 		}
 		f.Ways = append(f.Ways, w)
 	}
-	if rm.Cause(f.Said) != rm.RateLimited {
+	if wire.CauseOf(recent.PrepareCause, f.Said) != failure.RateLimited {
 		f.Ways = append(f.Ways, Way{
 			Case: "New transactions still fail", Advice: "Fix the cause that the last error names. The service's log may have more.",
 			Command: "assent service get " + name, Action: ShowService, Target: name,

@@ -8,23 +8,24 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 var saysDown = regexp.MustCompile(`(?i)not responded|is down:|\bstart (it|the service|or repair)`)
 
 func TestOnlyAServiceWithoutAResponseIsCalledDown(t *testing.T) {
-	for cause, lastError := range map[string]string{
-		rm.NoResponse:       "status 500", // the text must not matter
-		rm.ErrorResponse:    "connection refused",
-		"":                  "connection refused", // from a node of 0.10.0
-		"A_LATER_CAUSE":     "connection refused",
-		rm.Slow:             timedOut,
-		rm.Unavailable:      rm.Outage("it gave no reason").Reason,
-		rm.SignatureRefused: rm.Denied("status 401").Reason,
-		rm.WrongResponder:   rm.Misdirected(&rm.Result{Kind: rm.Done}, "no header").Reason,
-		rm.RateLimited:      "status 429",
-		rm.StatusNotFound:   rm.StatusMissing("status 404"),
+	for cause, lastError := range map[failure.Cause]string{
+		failure.NoResponse:       "status 500", // the text must not matter
+		failure.ErrorResponse:    "connection refused",
+		"":                       "connection refused", // from a node of 0.10.0
+		"A_LATER_CAUSE":          "connection refused",
+		failure.Slow:             timedOut,
+		failure.Unavailable:      rm.Outage("it gave no reason").Reason,
+		failure.SignatureRefused: rm.Denied("status 401").Reason,
+		failure.WrongResponder:   rm.Misdirected(&rm.Result{Kind: rm.Done}, "no header").Reason,
+		failure.RateLimited:      "status 429",
+		failure.StatusNotFound:   wire.StatusNotFound + ": status 404",
 	} {
 		for _, identity := range []string{"", "5c1f"} {
 			w := calm()
@@ -37,7 +38,7 @@ func TestOnlyAServiceWithoutAResponseIsCalledDown(t *testing.T) {
 				t.Fatalf("cause %q: findings = %+v, want a critical one with the error, and the overload", cause, found)
 			}
 			for _, f := range found {
-				if down := saysDown.MatchString(fmt.Sprint(f)); down != (cause == rm.NoResponse) {
+				if down := saysDown.MatchString(fmt.Sprint(f)); down != (cause == failure.NoResponse) {
 					t.Errorf("cause %q: says that the service is down = %t: %+v", cause, down, f)
 				}
 			}
@@ -45,19 +46,21 @@ func TestOnlyAServiceWithoutAResponseIsCalledDown(t *testing.T) {
 	}
 }
 
+// errorPlaces causes each kind of finding that shows an error.
+var errorPlaces = map[Kind]func(w *world, lastError string){
+	ServiceSilent:  func(w *world, lastError string) { w.fails(time.Hour, lastError) },
+	MessageFailing: func(w *world, lastError string) { w.failingMessages(time.Hour, lastError) },
+	PreparesFailing: func(w *world, lastError string) {
+		w.a.Health.Recent = wire.RecentCalls{FailedPrepares: 10, PrepareError: lastError}
+	},
+	NotDelivered: func(w *world, lastError string) {
+		w.a.Health = wire.ServiceHealth{InDoubt: 1, InDoubtSince: ago(time.Hour)}
+		w.has("in_doubt", "h", wire.Branch{State: "committing", LastError: lastError})
+	},
+}
+
 // Whichever finding shows an error, its first remedy is the one for that error.
 func TestKnownErrorGetsItsRemedyFirst(t *testing.T) {
-	places := map[Kind]func(w *world, lastError string){
-		ServiceSilent:  func(w *world, lastError string) { w.fails(time.Hour, lastError) },
-		MessageFailing: func(w *world, lastError string) { w.failingMessages(time.Hour, lastError) },
-		PreparesFailing: func(w *world, lastError string) {
-			w.a.Health.Recent = wire.RecentCalls{FailedPrepares: 10, PrepareError: lastError}
-		},
-		NotDelivered: func(w *world, lastError string) {
-			w.a.Health = wire.ServiceHealth{InDoubt: 1, InDoubtSince: ago(time.Hour)}
-			w.has("in_doubt", "h", wire.Branch{State: "committing", LastError: lastError})
-		},
-	}
 	for lastError, want := range map[string]string{
 		rm.Outage("the connection to its server failed: connection refused").Reason: "Its server is down",
 		rm.Outage("not connected to NATS: nats: Authorization Violation").Reason:    "Its server rejects its login",
@@ -67,17 +70,43 @@ func TestKnownErrorGetsItsRemedyFirst(t *testing.T) {
 		`status 503: {"error":"the database account lacks a privilege"}`:            "Its account lacks a permission",
 		"overloaded: a lock was not granted in time":                                "Another session holds a lock in its database",
 		`status 200 without {"outcome":"committed"}, ` + wire.OutcomeRequired:       "The service itself sends that response",
-		rm.StatusMissing("commit returned unknown; status: status 404"):             "It has no status endpoint",
+		wire.StatusNotFound + ": commit returned unknown; status: status 404":       "It has no status endpoint",
 		`no_destination: messages[0]: stream "ORDERS" is sealed`:                    "Its stream is sealed",
-		rm.VoteOverdue:          "A prepare waits for a lock in its database",
+		wire.VoteOverdue:        "A prepare waits for a lock in its database",
 		"status 429: slow down": "It has a rate limit",
 	} {
-		for kind, place := range places {
+		for kind, place := range errorPlaces {
 			w := calm()
+			w.a.Broker = "nats:1"
 			place(w, lastError)
 			if found := NewCache(w).Get().Findings; len(found) != 1 || found[0].Kind != kind || found[0].Ways[0].Case != want {
 				t.Errorf("%s: findings = %+v, want %s with the remedy %q", lastError, found, kind, want)
 			}
+		}
+	}
+}
+
+func TestPlainServiceGetsNoAdviceAboutADatabase(t *testing.T) {
+	for _, lastError := range []string{"status 500: invoice 7 is read-only", "status 500: merchant is not connected to a bank account"} {
+		for kind, place := range errorPlaces {
+			w := calm()
+			w.a.Identity = ""
+			place(w, lastError)
+			if found := NewCache(w).Get().Findings; len(found) != 1 || found[0].Kind != kind || strings.Contains(fmt.Sprint(found), "DSN") {
+				t.Errorf("%s: findings = %+v, want %s without advice about a DSN", lastError, found, kind)
+			}
+		}
+	}
+}
+
+func TestRemedyFollowsTheCauseWhateverTheText(t *testing.T) {
+	for kind, place := range errorPlaces {
+		w := calm()
+		place(w, "status 500: "+wire.OutcomeRequired)
+		h := &w.a.Health
+		h.LastCause, h.MessageCause, h.Recent.PrepareCause = failure.Unimplemented, failure.Unimplemented, failure.Unimplemented
+		if found := NewCache(w).Get().Findings; len(found) != 1 || found[0].Ways[0].Case != "Its server lacks the method" {
+			t.Errorf("%s: findings = %+v, want the remedy for a missing method", kind, found)
 		}
 	}
 }

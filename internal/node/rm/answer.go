@@ -5,6 +5,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/assent-tx/assent/internal/protocol/failure"
 )
 
 // Limits on a participant's response. A response that exceeds MaxAnswerBytes or MaxResults is Indefinite. A text that
@@ -86,7 +88,7 @@ func Settled(p Phase, doubtful, word *Result) Result {
 	if doubtful.Kind == Contradicts {
 		first = p.String() + " returned unknown"
 	}
-	r := Result{Reason: first + "; status: " + word.Reason}
+	r := Result{Cause: doubtful.Cause, Reason: first + "; status: " + word.Reason}
 	if word.Kind == Known {
 		r.Reason = first + "; status: " + word.Outcome.String()
 		if word.Outcome != OutcomePrepared && (word.Outcome != OutcomeUnknown || doubtful.Kind == Contradicts) {
@@ -94,8 +96,8 @@ func Settled(p Phase, doubtful, word *Result) Result {
 		}
 	}
 	// Another program at the service's address would respond with 404 too, and is then the cause.
-	if word.NotFound && !word.Unavailable && !doubtful.Unavailable {
-		r.Reason = StatusMissing(r.Reason)
+	if word.Cause == failure.NotFound && !word.Unavailable && !doubtful.Unavailable {
+		r.BlameStatusURL()
 	}
 	r.Responded = word.Responded
 	if r.Kind == Indefinite {

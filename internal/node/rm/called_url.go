@@ -11,7 +11,7 @@ import (
 
 const maxShownURLBytes = 200
 
-// WithURL appends the URL of a failed call to its reason. The URL comes last, because Cause reads a reason's beginning.
+// WithURL appends the URL of a failed call to its reason. The URL comes last, because wire.ParseCause reads a reason's beginning.
 func WithURL(reason, called string) string {
 	u, err := url.Parse(called)
 	if err != nil || u.Host == "" {

@@ -31,7 +31,7 @@ func (g *guard) CheckOrphan(ctx context.Context, q wire.OrphanQuery) (wire.Orpha
 	}
 	check, err := g.next.CheckOrphan(c.as(ctx, wire.Caller{Others: true}), q)
 	if check.Service != "" && check.Error != "" && !c.Has(access.Operate) {
-		check.Error = wire.Cause(check.Error) // the rest is another service's text
+		check.Error = wire.Redact(check.Error) // the rest is another service's text
 	}
 	return check, err
 }

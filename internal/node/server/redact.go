@@ -40,7 +40,7 @@ func (c *caller) redacted(t wire.Transaction) wire.Transaction {
 	}
 	t = withoutData(t)
 	if a := t.Abort; a != nil && !slices.Contains(coordinatorAborts, a.Reason) {
-		t.Abort = &wire.Abort{Reason: a.Reason, Service: a.Service, Message: wire.Cause(a.Message), Retry: a.Retry}
+		t.Abort = &wire.Abort{Reason: a.Reason, Service: a.Service, Message: wire.Redact(a.Message), Retry: a.Retry}
 	}
 	return t
 }
@@ -89,7 +89,7 @@ func withoutData(t wire.Transaction) wire.Transaction {
 	t.Branches, t.StepResults = slices.Clone(t.Branches), nil
 	for i := range t.Branches {
 		b := &t.Branches[i]
-		b.LastError = wire.Cause(b.LastError)
+		b.LastError = wire.Redact(b.LastError)
 		if len(b.Results)+len(b.Result)+len(b.Payloads) > 0 {
 			b.Results, b.Result, b.Payloads, b.Withheld = nil, nil, nil, true
 		}
@@ -103,7 +103,7 @@ func (c *caller) redactedText(service, text string) string {
 	if c.Covers(access.ReadData|access.Register, service) {
 		return text
 	}
-	return wire.Cause(text)
+	return wire.Redact(text)
 }
 
 func (c *caller) redactedService(s wire.Service) wire.Service {

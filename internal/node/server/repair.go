@@ -44,7 +44,7 @@ func (g *guard) RepairReservation(ctx context.Context, q wire.Repair) (wire.Repa
 	r, err := g.next.RepairReservation(c.all(ctx), q)
 	g.audit.action(c, q.ID+"/"+q.Branch, q.Reason, err)
 	if !c.seesData(&r.Transaction) {
-		r.Error = wire.Cause(r.Error)
+		r.Error = wire.Redact(r.Error)
 	}
 	r.Transaction, err = g.redact(c, r.Transaction, err)
 	return r, err

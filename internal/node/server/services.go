@@ -326,9 +326,9 @@ func serviceJSON(s *wire.Service) *rest.Service {
 		RequireOutcome: s.RequireOutcome, Warnings: s.Warnings,
 		Health: rest.ServiceHealth{
 			AnsweredAt: rest.TimeOf(s.Health.Answered), Failures: uint32(s.Health.Failures),
-			FailingSince: rest.TimeOf(s.Health.FailingSince), LastError: s.Health.LastError,
+			FailingSince: rest.TimeOf(s.Health.FailingSince), LastError: s.Health.LastError, Cause: string(s.Health.Cause),
 			InFlight: uint32(s.Health.InFlight), Waiting: uint32(s.Health.Waiting), RetryAt: rest.TimeOf(s.Health.RetryAt),
-			Outbox: uint32(s.Health.Outbox), Stuck: uint32(s.Health.Stuck), Cause: s.Health.Cause, QueuedMessages: uint32(s.Health.QueuedMessages),
+			Outbox: uint32(s.Health.Outbox), Stuck: uint32(s.Health.Stuck), QueuedMessages: uint32(s.Health.QueuedMessages),
 			FailingMessages:      uint32(s.Health.FailingMessages),
 			MessagesFailingSince: rest.TimeOf(s.Health.MessagesFailingSince), MessageError: s.Health.MessageError,
 		},
@@ -362,9 +362,9 @@ func serviceProto(s *wire.Service) *assentv1.Service {
 		RequireOutcome: s.RequireOutcome, Warnings: s.Warnings,
 		Health: &assentv1.ServiceHealth{
 			AnsweredAt: timestamp(s.Health.Answered), Failures: uint32(s.Health.Failures), FailingSince: timestamp(s.Health.FailingSince),
-			LastError: utf8Only(s.Health.LastError), InFlight: uint32(s.Health.InFlight),
+			LastError: utf8Only(s.Health.LastError), Cause: string(s.Health.Cause), InFlight: uint32(s.Health.InFlight),
 			Waiting: uint32(s.Health.Waiting), RetryAt: timestamp(s.Health.RetryAt),
-			Outbox: uint32(s.Health.Outbox), Stuck: uint32(s.Health.Stuck), Cause: s.Health.Cause, QueuedMessages: uint32(s.Health.QueuedMessages),
+			Outbox: uint32(s.Health.Outbox), Stuck: uint32(s.Health.Stuck), QueuedMessages: uint32(s.Health.QueuedMessages),
 			FailingMessages: uint32(s.Health.FailingMessages), MessagesFailingSince: timestamp(s.Health.MessagesFailingSince),
 			MessageError: utf8Only(s.Health.MessageError),
 		},

@@ -169,7 +169,7 @@ func (g *guard) retry(
 	r, err := next(c.all(ctx), id, branch)
 	g.audit.action(c, id+"/"+branch, "", err)
 	if !c.seesData(&r.Transaction) {
-		r.Error = wire.Cause(r.Error)
+		r.Error = wire.Redact(r.Error)
 	}
 	r.Transaction, err = g.redact(c, r.Transaction, err)
 	return r, err

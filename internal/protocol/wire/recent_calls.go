@@ -1,6 +1,10 @@
 package wire
 
-import "time"
+import (
+	"time"
+
+	"github.com/assent-tx/assent/internal/protocol/failure"
+)
 
 // A service must have had this many calls of a kind within Recent. Fewer are noise.
 const (
@@ -21,8 +25,9 @@ type RecentCalls struct {
 	HandledPrepares int `json:"HandledPrepares,omitzero"`
 
 	// PrepareError is the error of the latest failed prepare, and PrepareFailed is its time.
-	PrepareError  string    `json:"PrepareError,omitzero"`
-	PrepareFailed time.Time `json:"PrepareFailed,omitzero"`
+	PrepareError  string        `json:"PrepareError,omitzero"`
+	PrepareCause  failure.Cause `json:"PrepareCause,omitzero"` // see CauseOf
+	PrepareFailed time.Time     `json:"PrepareFailed,omitzero"`
 
 	// Intermittent is for how long some calls have been getting no response, although later calls got one.
 	Intermittent time.Duration `json:"Intermittent,omitzero"`
@@ -52,6 +57,6 @@ func (r *RecentCalls) add(part *RecentCalls, registered time.Time) {
 	}
 	r.FailedPrepares += part.FailedPrepares
 	if part.PrepareFailed.After(r.PrepareFailed) {
-		r.PrepareFailed, r.PrepareError = part.PrepareFailed, part.PrepareError
+		r.PrepareFailed, r.PrepareError, r.PrepareCause = part.PrepareFailed, part.PrepareError, part.PrepareCause
 	}
 }

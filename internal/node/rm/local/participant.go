@@ -15,6 +15,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/cleanup"
 	"github.com/assent-tx/assent/internal/protocol/evidence"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/protocol/refusal"
 	"github.com/assent-tx/assent/internal/sdk/agentlink"
 	"github.com/assent-tx/assent/participant"
@@ -211,9 +212,7 @@ func (p *Participant) list(ctx context.Context, after string) rm.Result {
 	return rm.Result{Kind: rm.Known, Listing: l}
 }
 
-func indefinite(reason string) rm.Result {
-	return rm.Result{Kind: rm.Indefinite, Reason: rm.Printable(reason, rm.MaxReasonBytes)}
-}
+func indefinite(reason string) rm.Result { return rm.Failed(failure.Other, reason) }
 
 // withResults adds results to r, unless they exceed the size limit that applies over HTTP.
 func withResults(r rm.Result, results []json.RawMessage) rm.Result {
@@ -269,6 +268,9 @@ func (p *Participant) failed(c *participant.Call, err error) rm.Result {
 	p.log.Log(context.Background(), level, "participant call failed", attrs...)
 	if unavailable {
 		return rm.Outage(message)
+	}
+	if errors.Is(err, participant.ErrForgotten) {
+		return rm.Failed(failure.RecordExpired, message)
 	}
 	return indefinite(message)
 }

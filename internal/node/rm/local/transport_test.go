@@ -12,6 +12,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/rm/queue"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/test/support/bubble"
 	"github.com/assent-tx/assent/participant"
@@ -119,7 +120,7 @@ func (*stuck) Prepare(ctx context.Context, _ *participant.Call) (participant.Vot
 func TestStuckCallsEndAtTimeoutOrShutdown(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		_, q, e := served(t, &stuck{})
-		if r := asked(q, e, rm.Prepare); r.Kind != rm.Indefinite || r.Undelivered || !r.TimedOut || rm.Cause(r.Reason) != rm.Slow || r.Took != time.Minute {
+		if r := asked(q, e, rm.Prepare); r.Kind != rm.Indefinite || r.Undelivered || !r.TimedOut || r.Cause != failure.Slow || r.Took != time.Minute {
 			t.Errorf("result = %+v, want a timeout after a minute", r)
 		}
 		answer := make(chan rm.Result, 1)

@@ -6,6 +6,8 @@ import (
 
 	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/failure"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 // This file records which instances are failing, from the results of calls and probes.
@@ -16,13 +18,6 @@ const (
 	// probesNeeded is how many probes in a row must agree. One may meet a restart, or fall between two failed calls.
 	probesNeeded = 2
 )
-
-// Failure describes an instance whose latest call failed.
-type Failure struct {
-	Since     time.Time
-	Error     string
-	Confirmed bool // see wire.InstanceHealth
-}
 
 // instanceHealth exists while an instance's latest call has failed.
 type instanceHealth struct {
@@ -54,7 +49,7 @@ func (f *instanceHealth) risk() int {
 }
 
 func (f *instanceHealth) fail(nowUs int64, r *rm.Result, hung bool) {
-	f.Failed(nowUs, r.Reason)
+	f.Failed(nowUs, r.Cause, r.Reason)
 	f.Probe(nowUs)
 	f.unavailable = r.Unavailable
 	f.hangs = hung
@@ -62,15 +57,15 @@ func (f *instanceHealth) fail(nowUs int64, r *rm.Result, hung bool) {
 }
 
 // Failures returns the failing instances of a service, by name.
-func (q *Queue) Failures(service string) map[string]Failure {
+func (q *Queue) Failures(service string) map[string]wire.InstanceHealth {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	failures := make(map[string]Failure, len(q.failures[service]))
+	failures := make(map[string]wire.InstanceHealth, len(q.failures[service]))
 	for name, f := range q.failures[service] { // order does not matter: the result is a map
 		callFailed, confirmed := f.Failures > f.failedProbes, f.failedProbes >= probesNeeded
 		if callFailed || confirmed {
 			since := q.began.Add(time.Duration(f.FailingUs-1) * time.Microsecond)
-			failures[name] = Failure{Since: since, Error: f.LastError, Confirmed: confirmed}
+			failures[name] = wire.InstanceHealth{FailingSince: since, LastError: f.LastError, LastCause: f.LastCause, Confirmed: confirmed}
 		}
 	}
 	return failures
@@ -154,8 +149,7 @@ func (q *Queue) observeProbe(service, instance string, r *rm.Result, hung bool) 
 // failsEveryCall reports whether a probe's result applies to other calls too. Any other error may only mean that the
 // instance is busy, or does not understand the probe.
 func failsEveryCall(r *rm.Result) bool {
-	cause := rm.Cause(r.Reason)
-	return r.Kind == rm.Indefinite && (r.Undelivered || cause == rm.Unavailable || cause == rm.SignatureRefused)
+	return r.Kind == rm.Indefinite && (r.Undelivered || r.Cause == failure.Unavailable || r.Cause == failure.SignatureRefused)
 }
 
 // healthOf returns an instance's record, which it adds if necessary. q.mu must be held.

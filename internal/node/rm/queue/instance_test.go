@@ -73,7 +73,7 @@ func TestCallsAreSpreadOverHealthyInstances(t *testing.T) {
 			t.Errorf("b got %d of 30 calls", calls)
 		}
 		f.results["b"] = unreachable
-		if calls := count("b"); calls != 1 || q.Failures("bank")["b"].Error != unreachable.Reason {
+		if calls := count("b"); calls != 1 || q.Failures("bank")["b"].LastError != unreachable.Reason {
 			t.Errorf("b got %d calls while it was down, and the failures are %v", calls, q.Failures("bank"))
 		}
 		delete(f.results, "b")

@@ -21,8 +21,8 @@ func TestStandbyTakesOverFromAnUnavailableInstance(t *testing.T) {
 		f.results["a"] = outage
 		expect(0, "a")
 		expect(0, "b")
-		if failure := q.Failures("bank")["a"]; failure.Error != outage.Reason {
-			t.Errorf("failure of a = %+v, want the reason %q", failure, outage.Reason)
+		if f := q.Failures("bank")["a"]; f.LastError != outage.Reason || f.LastCause != outage.Cause {
+			t.Errorf("failure of a = %+v, want the reason %q", f, outage.Reason)
 		}
 		time.Sleep(2 * longestAvoidance)
 		expect(1, "b") // even if the backoff was longer than the avoidance

@@ -10,6 +10,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/test/support/bubble"
 )
 
@@ -60,7 +61,7 @@ func TestWhichCallsWaitForATurnAndWhichAreCharged(t *testing.T) {
 				t.Errorf("%s: waits: %v, charged: %d", name, waits, lender.charged)
 			}
 			q.SetRate("ledger", 0, lender)
-			if r := receive(t, done); r.Unsent {
+			if r := receive(t, done); r.Cause == failure.Unsent {
 				t.Errorf("%s was not sent once the rate was removed", name)
 			}
 		})

@@ -7,6 +7,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/protocol/zone"
 )
@@ -354,7 +355,7 @@ func (q *Queue) reportRejected() {
 		}
 		q.mu.Unlock()
 		for _, j := range batch {
-			j.done(rm.Result{Kind: rm.Indefinite, Reason: j.why, Undelivered: true, Unsent: true})
+			j.done(rm.Result{Kind: rm.Indefinite, Reason: j.why, Undelivered: true, Cause: failure.Unsent})
 		}
 	}
 }

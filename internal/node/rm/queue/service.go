@@ -3,6 +3,7 @@ package queue
 import (
 	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
@@ -135,7 +136,7 @@ func (s *service) finish(nowUs int64, j *job, r *rm.Result) {
 	firstTimeout := j.end.Timeout(&rm.Call{Phase: j.call.Phase, Action: j.call.Action})
 	abandoned := r.Kind == rm.Indefinite && !r.Responded && !r.Undelivered && j.attempt.Hurried() != ""
 	moved := s.Finish(nowUs, j, flow.Outcome{
-		Definite: r.Kind != rm.Indefinite, TimedOut: r.TimedOut || abandoned, Throttled: r.Throttled,
+		Definite: r.Kind != rm.Indefinite, TimedOut: r.TimedOut || abandoned, Throttled: r.Cause == failure.RateLimited,
 		TookUs: r.Took.Microseconds(), TimeoutUs: firstTimeout.Microseconds(),
 	})
 	if !moved {

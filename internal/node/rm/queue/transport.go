@@ -1,9 +1,12 @@
 package queue
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/failure"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 // Transport implements one protocol for calling participants.
@@ -38,6 +41,9 @@ func (q *Queue) send(j *job, instance string, e *rm.Endpoint) rm.Result {
 		r = rm.Settled(c.Phase, &r, &status)
 	case decides && r.Unknown: // reported as unknown; the shard accepts that once it has persisted for a while
 		r = rm.Result{Kind: rm.Contradicts, Outcome: rm.OutcomeUnknown}
+	}
+	if r.Kind == rm.Indefinite && r.Cause.Public() == "" {
+		r.Cause = cmp.Or(wire.ParseResponseCause(r.Reason), r.Cause, failure.Other)
 	}
 	if !r.Undelivered {
 		r.Took = time.Since(began)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/rm/queue"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -111,7 +112,7 @@ func (a *Access) Try(ctx context.Context, e *rm.Endpoint, action string, about *
 	instances := instancesOf(e)
 	for i := 0; i < min(len(instances), maxServers) && ctx.Err() == nil; i++ {
 		switch r := a.request(ctx, &instances[i], action, about); {
-		case r.Kind == rm.Indefinite && rm.Cause(r.Reason) == rm.SignatureRefused:
+		case r.Kind == rm.Indefinite && r.Cause == failure.SignatureRefused:
 			trial = Trial{wire.Unreachable, wire.CallerRejected, r.Reason}
 		case r.Responded:
 			return Trial{Reachability: wire.Reachable}

@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/protocol/refusal"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
@@ -90,7 +91,7 @@ type actionReading struct {
 // statusText names the response's status in a reason.
 func (a *actionReading) statusText() string {
 	if a.Schema != nil {
-		return GRPCStatusText(statusOK.Code())
+		return grpcStatusText(statusOK.Code())
 	}
 	return "status " + strconv.Itoa(a.status)
 }
@@ -112,7 +113,8 @@ func (a *actionReading) read(p rm.Phase) rm.Result {
 		return rm.Result{Kind: rm.Executed, Results: [][]byte{nil}}
 	case success && p != rm.Validate:
 	case p == rm.Do && a.status == http.StatusAccepted:
-		return rm.Accepted(excerpt(shown))
+		return rm.Failed(failure.InProgress,
+			`status 202: accepted, but not done yet (if 202 is final here, list it in the action's "done")`+excerpt(shown))
 	case successful(a.status):
 		return indefinite(fmt.Sprintf(`status %d, which the action does not list in "done"`, a.status), shown)
 	default:
@@ -124,14 +126,16 @@ func (a *actionReading) read(p rm.Phase) rm.Result {
 	}
 	if len(descriptions) > 0 && successful(a.status) { // the registration says what a success is, so nothing is guessed
 		if !a.matches(descriptions) {
-			return indefinite(fmt.Sprintf("%s, but the body matches nothing in the action's %s", a.statusText(), fields), shown)
+			return rm.Failed(failure.BodyUndescribed, a.statusText()+", but "+wire.BodyUndescribed+" "+fields+excerpt(shown))
 		}
 	} else if what := a.contradiction(); what != "" {
-		setting := "any_body"
+		cause, setting := failure.ErrorInBody, "any_body"
 		if a.Schema != nil { // a typed response has this field in order to report failures, which any_body would hide
+			cause = failure.ErrorInMessage
 			setting, _, _ = strings.Cut(fields, " or ")
 		}
-		return rm.FailedInBody(a.statusText(), what, setting, excerpt(shown))
+		return rm.Failed(cause, fmt.Sprintf("error in the body of a response with %s: %s (if this is a success, set the action's %s)%s",
+			a.statusText(), what, setting, excerpt(shown)))
 	}
 	if p == rm.Undo {
 		return rm.Result{Kind: rm.Done}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 )
 
 // responding starts a service that sends one fixed response, and returns its URL. headers are
@@ -74,7 +75,7 @@ func TestErrorBodiesIn2xxResponsesAreDetected(t *testing.T) {
 		for phase, success := range map[rm.Phase]rm.Kind{rm.Do: rm.Executed, rm.Undo: rm.Done} {
 			a := rm.Action{DoURL: url, UndoURL: url, Timeout: deadline}
 			r := ask(t, cl, act(phase), offering(a))
-			failed := r.Kind == rm.Indefinite && rm.Cause(r.Reason) == rm.ErrorInBody && strings.Contains(r.Reason, "any_body")
+			failed := r.Kind == rm.Indefinite && r.Cause == failure.ErrorInBody && strings.Contains(r.Reason, "any_body")
 			if failed != c.failed || !failed && r.Kind != success {
 				t.Errorf("%s %.60q: unexpected result %.200s", phase, c.body, told(r))
 			}
@@ -121,7 +122,7 @@ func TestConfiguredStatusCodesDecideActionResults(t *testing.T) {
 			t.Errorf("%d %s: do %s, undo %s", c.status, c.body, told(do), told(undo))
 		}
 	}
-	if do, _ := readAction(rm.Action{}, 202, nil); rm.Cause(do.Reason) != rm.InProgress {
+	if do, _ := readAction(rm.Action{}, 202, nil); do.Cause != failure.InProgress {
 		t.Error(told(do))
 	}
 }
@@ -287,7 +288,7 @@ func TestATimeoutNamesItsSetting(t *testing.T) {
 		for r.Undelivered { // a busy machine did not even connect in time
 			r = ask(t, cl, c, e)
 		}
-		if !r.TimedOut || rm.Cause(r.Reason) != rm.Slow || !strings.Contains(r.Reason, "within 100ms") || !strings.Contains(r.Reason, setting) {
+		if !r.TimedOut || r.Cause != failure.Slow || !strings.Contains(r.Reason, "within 100ms") || !strings.Contains(r.Reason, setting) {
 			t.Errorf("%s: result = %+v, want a timeout that names its setting", phase, r)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 )
 
 // Limits on what a response may put into a Result, in addition to those in package rm.
@@ -135,20 +136,10 @@ func parseOutcome(body []byte) (rm.Outcome, error) {
 	return outcome, nil
 }
 
+// unexpectedStatus returns the result of an error response. The body of a 503 may state the cause.
 func unexpectedStatus(status int, body []byte) rm.Result {
-	if status == http.StatusServiceUnavailable {
-		switch why, outage, conflict := parseUnavailable(body); {
-		case outage:
-			return rm.Outage(why)
-		case conflict:
-			return rm.Blocked(excerpt(body))
-		}
-	}
-	return indefinite(fmt.Sprintf("status %d", status), body)
-}
-
-// parseUnavailable returns the "error" in the body of a 503, and whether the body has "unavailable":true or "conflict":true.
-func parseUnavailable(body []byte) (why string, outage, conflict bool) {
+	var why string
+	var outage, conflict bool
 	members(body, func(name, value []byte) error {
 		switch {
 		case string(name) == "unavailable":
@@ -160,11 +151,17 @@ func parseUnavailable(body []byte) (why string, outage, conflict bool) {
 		}
 		return nil
 	})
-	return cmp.Or(why, "it gave no reason"), outage, conflict
+	switch {
+	case status == http.StatusServiceUnavailable && outage:
+		return rm.Outage(cmp.Or(why, "it gave no reason"))
+	case status == http.StatusServiceUnavailable && conflict:
+		return rm.Failed(failure.LockConflict, "status 503, a lock conflict"+excerpt(body))
+	}
+	return indefinite(fmt.Sprintf("status %d", status), body)
 }
 
 func indefinite(what string, body []byte) rm.Result {
-	return rm.Result{Kind: rm.Indefinite, Reason: rm.Printable(what+excerpt(body), rm.MaxReasonBytes)}
+	return rm.Failed(failure.Other, what+excerpt(body))
 }
 
 // excerpt quotes the beginning of a body, to be appended to a reason.

@@ -12,6 +12,8 @@ import (
 	"unicode"
 
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/failure"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 // maxPlainBytes is the maximum length of a plain-text body that can mean "done".
@@ -75,7 +77,8 @@ func (a *Reading) withoutOutcome(status int, body []byte) rm.Result {
 	if a.Phase == rm.Rollback {
 		want = rm.OutcomeRolledBack
 	}
-	return indefinite(fmt.Sprintf(`status %d without {"outcome":%q}, which require_outcome demands`, status, want), body)
+	return rm.Failed(failure.OutcomeRequired,
+		fmt.Sprintf(`status %d without {"outcome":%q}, %s%s`, status, want, wire.OutcomeRequired, excerpt(body)))
 }
 
 // foldedOutcomes has the known values of "outcome", as fold returns them.

@@ -21,6 +21,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/rm/protoschema"
 	"github.com/assent-tx/assent/internal/node/rm/queue"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/protocol/refusal"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
@@ -51,14 +52,14 @@ func (t *Transport) askGRPC(a *queue.Attempt, c *rm.Call, action *rm.Action, req
 	}
 	if err != nil {
 		why := "not sent: " + wire.Unencodable + ": " + hidden.hideIn(err.Error())
-		return rm.Result{Reason: rm.Printable(why, rm.MaxReasonBytes), Undelivered: true}
+		return rm.Result{Cause: failure.Unencodable, Reason: rm.Printable(why, rm.MaxReasonBytes), Undelivered: true}
 	}
 	t.sign(req, c)
 	ctx, cancel := a.Context(t.ctx) // the server is sent no deadline, so the queue can still extend the attempt
 	defer cancel()
 	x := t.channels.call(metadata.NewOutgoingContext(ctx, metadataOf(req)), req.url, req.body)
 	if x.status == nil {
-		return t.withoutResponse(a, c, x, hidden)
+		return t.withoutResponse(a, c, x.err, x.sent.Load(), hidden)
 	}
 	t.watchCertificate(x.conn, req)
 	if x.status.Code() == codes.OK {
@@ -89,21 +90,6 @@ func metadataOf(req *outgoing) metadata.MD {
 		}
 	}
 	return md
-}
-
-// withoutResponse returns the result of a call to which no peer has responded.
-func (t *Transport) withoutResponse(a *queue.Attempt, c *rm.Call, x *exchange, hidden secrets) (r rm.Result) {
-	sent := x.sent.Load()
-	switch {
-	case deniesCertificate(x.err):
-		r = rm.Denied("see --participant-cert: " + x.err.Error())
-	case sent && t.timedOut(x.err, a):
-		r = rm.TimedOut(c.Phase, a.Timeout())
-	default:
-		r = rm.Result{Reason: t.describe(x.err, a, hidden), Silent: isSilence(x.err)}
-	}
-	r.Undelivered = !sent
-	return r
 }
 
 // readMessage interprets a response with the status OK.
@@ -140,7 +126,7 @@ func readStatus(s *status.Status, p rm.Phase, action *rm.Action, hidden secrets)
 		}
 	}
 	number, message := int(s.Code()), hidden.hideIn(s.Message())
-	text := GRPCStatusText(s.Code())
+	text := grpcStatusText(s.Code())
 	if message != "" {
 		text += ": " + message
 	}
@@ -154,23 +140,26 @@ func readStatus(s *status.Status, p rm.Phase, action *rm.Action, hidden secrets)
 		r.Code = cmp.Or(ownCode, refusal.Accept(code.Code(s.Code()).String()))
 		text = cmp.Or(message, text)
 	case s.Code() == codes.Unauthenticated, s.Code() == codes.PermissionDenied:
-		text = rm.Denied(text).Reason
+		r.Cause, text = failure.SignatureRefused, rm.Denied(text).Reason
 	case s.Code() == codes.ResourceExhausted && aboutSize.MatchString(message):
 		text = "a message is over the limit of its receiver: " + text
 	case s.Code() == codes.ResourceExhausted:
-		r.Throttled = true
+		r.Cause = failure.RateLimited
 	case s.Code() == codes.Unavailable && strings.HasPrefix(message, "unexpected HTTP status code received from server: 429"):
-		r.Throttled = true
-		text = "status 429 from a proxy"
+		r.Cause, text = failure.RateLimited, "status 429 from a proxy"
+	case s.Code() == codes.Unavailable:
+		r.Cause = failure.GRPCUnavailable
+	case s.Code() == codes.Unimplemented:
+		r.Cause = failure.Unimplemented
 	case p == rm.Do && wire.IsApplicationCode(uint32(s.Code())):
-		text = GRPCStatusText(s.Code()) + ", " + wire.CodeUnlisted + ": " + message
+		r.Cause, text = failure.CodeUnlisted, grpcStatusText(s.Code())+", "+wire.CodeUnlisted+": "+message
 	}
-	r.Reason = rm.Printable(text, rm.MaxReasonBytes)
+	r.GRPCCode, r.Reason = uint32(s.Code()), rm.Printable(text, rm.MaxReasonBytes)
 	return r
 }
 
-// GRPCStatusText returns how the Reason of an Indefinite result begins if its response had the given code.
-func GRPCStatusText(c codes.Code) string {
+// grpcStatusText returns how the Reason of an Indefinite result begins if its response had the given code.
+func grpcStatusText(c codes.Code) string {
 	if name, standard := code.Code_name[int32(c)]; standard {
 		return fmt.Sprintf("gRPC status %d (%s)", c, name)
 	}

@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/test/support/certtest"
 	"github.com/assent-tx/assent/internal/test/support/grpctest"
@@ -51,12 +52,12 @@ func TestGRPCFailuresBeforeTheCallNameTheirCause(t *testing.T) {
 	} {
 		p := newPayer(t, c.cfg, c.server)
 		for range 20 { // a TLS alert races with our first write
-			if r := p.send(payment(rm.Do)); !r.Undelivered || r.Responded || r.Silent != (c.want == "connection refused") || !strings.Contains(r.Reason, c.want) {
+			if r := p.send(payment(rm.Do)); !r.Undelivered || r.Responded || (r.Cause == failure.Silent) != (c.want == "connection refused") || !strings.Contains(r.Reason, c.want) {
 				t.Fatalf("got %+v, want %q", r, c.want)
 			}
 		}
 		u, _ := url.Parse(p.DoURL)
-		if r := p.Greet(t.Context(), u); r.Responded || (rm.Cause(r.Reason) == rm.SignatureRefused) != (c.want == "--participant-cert") {
+		if r := p.Greet(t.Context(), u); r.Responded || (r.Cause == failure.SignatureRefused) != (c.want == "--participant-cert") {
 			t.Errorf("%s: Greet returned %+v", c.want, r)
 		}
 	}
@@ -152,7 +153,7 @@ func TestGRPCBlackHoleCostsOneTimeout(t *testing.T) {
 	}
 	p.awaitNoConnection(t)
 	p.Timeout = 50 * time.Millisecond
-	if r := p.send(payment(rm.Do)); !r.Silent || !r.Undelivered {
+	if r := p.send(payment(rm.Do)); r.Cause != failure.Silent || !r.Undelivered {
 		t.Errorf("on a connection whose server never speaks: %+v", r)
 	}
 	p.awaitNoConnection(t)

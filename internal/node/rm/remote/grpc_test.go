@@ -20,6 +20,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/rm/protoschema"
 	"github.com/assent-tx/assent/internal/node/rm/queue"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/protocol/signature"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/test/support/grpctest"
@@ -30,6 +31,7 @@ import (
 type payer struct {
 	*Transport
 	rm.Action
+	t *testing.T
 }
 
 func newPayer(t *testing.T, cfg Config, server string) *payer {
@@ -38,7 +40,7 @@ func newPayer(t *testing.T, cfg Config, server string) *payer {
 	schema, err := protoschema.Accept(&a)
 	p := &payer{New(cfg), rm.Action{
 		DoURL: a.DoURL, UndoURL: a.UndoURL, Timeout: deadline, Schema: func() (*protoschema.Schema, error) { return schema, err },
-	}}
+	}, t}
 	t.Cleanup(p.Close)
 	return p
 }
@@ -50,7 +52,7 @@ func payment(phase rm.Phase) *rm.Call {
 }
 
 func (p *payer) send(c *rm.Call) rm.Result {
-	return p.ask(queue.NewAttempt(p.Timeout), c, &rm.Endpoint{Actions: map[string]rm.Action{c.Action: p.Action}})
+	return checkCause(p.t, p.ask(queue.NewAttempt(p.Timeout), c, &rm.Endpoint{Actions: map[string]rm.Action{c.Action: p.Action}}))
 }
 
 func (p *payer) mustCharge(t *testing.T) {
@@ -113,17 +115,17 @@ func TestGRPCStatusCodes(t *testing.T) {
 		if do.Kind != wantDo || do.Code != wantCode || do.Definite || (undo.Kind != rm.Indefinite) != (code == 5) {
 			t.Errorf("code %d: do %+v, undo %+v", code, do, undo)
 		}
-		wantCause := map[codes.Code]string{7: rm.SignatureRefused, 16: rm.SignatureRefused, 8: rm.RateLimited}[code]
+		wantCause := map[codes.Code]failure.Cause{7: failure.SignatureRefused, 16: failure.SignatureRefused, 8: failure.RateLimited}[code]
 		for _, r := range []rm.Result{do, undo} {
-			if !r.Responded || r.Undelivered || r.Throttled != (code == 8) || rm.Cause(r.Reason) != wantCause {
+			if !r.Responded || r.Undelivered || (r.Cause == failure.RateLimited) != (code == 8) || r.Cause.Public() != wantCause {
 				t.Errorf("code %d: %+v", code, r)
 			}
 		}
 		if strings.Contains(do.Reason, wire.CodeUnlisted) != slices.Contains([]codes.Code{5, 10, 11, 200, 422}, code) {
 			t.Errorf("code %d: the reason is %q", code, do.Reason)
 		}
-		if code == 12 && (!strings.Contains(do.Reason, p.DoURL) || wire.Cause(do.Reason) != "gRPC status 12 (UNIMPLEMENTED) (details withheld)") {
-			t.Errorf("the reason is %q, and %q without data", do.Reason, wire.Cause(do.Reason))
+		if code == 12 && (!strings.Contains(do.Reason, p.DoURL) || wire.Redact(do.Reason) != "gRPC status 12 (UNIMPLEMENTED) (details withheld)") {
+			t.Errorf("the reason is %q, and %q without data", do.Reason, wire.Redact(do.Reason))
 		}
 	}
 }
@@ -158,7 +160,7 @@ func TestGRPCResponsesFollowTheRulesForBodies(t *testing.T) {
 		p := newPayer(t, Config{}, "grpc://"+serveGRPC(t, returning(c.response, nil)))
 		p.RefusedBodies = []string{`{"state":"DECLINED"}`}
 		r := p.send(payment(rm.Do))
-		if r.Kind != c.kind || !strings.Contains(r.Reason, c.reason) || r.Unusable != (c.kind == rm.Executed) || r.Throttled || r.Undelivered {
+		if r.Kind != c.kind || !strings.Contains(r.Reason, c.reason) || r.Unusable != (c.kind == rm.Executed) || r.Cause == failure.RateLimited || r.Undelivered {
 			t.Errorf("%.50s: %+v", c.response, r)
 		}
 	}
@@ -192,7 +194,7 @@ func TestGRPCProxyErrorsAreUnknownOutcomes(t *testing.T) {
 	for _, httpStatus := range []int{200, 400, 403, 404, 422, 429, 502, 504} {
 		p := newPayer(t, Config{}, "grpc://"+serveHTTP2(t, func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "no", httpStatus) }))
 		p.Refused = []int{3, 5, 6, 9, 10, 11, httpStatus}
-		if r := p.send(payment(rm.Do)); r.Kind != rm.Indefinite || r.Undelivered || !r.Responded || r.Throttled != (httpStatus == 429) ||
+		if r := p.send(payment(rm.Do)); r.Kind != rm.Indefinite || r.Undelivered || !r.Responded || (r.Cause == failure.RateLimited) != (httpStatus == 429) ||
 			!strings.Contains(r.Reason, fmt.Sprint(httpStatus)) {
 			t.Errorf("status %d: %+v", httpStatus, r)
 		}
@@ -203,7 +205,7 @@ func TestGRPCCallThatCannotBeEncodedIsNotSent(t *testing.T) {
 	p := newPayer(t, Config{}, "grpc://"+serveGRPC(t, returning(grpctest.Paid, nil)))
 	c := payment(rm.Undo)
 	c.Result = nil
-	if r := p.send(c); r.Kind != rm.Indefinite || !r.Undelivered || r.Silent || !strings.Contains(wire.Cause(r.Reason), wire.Unencodable) {
+	if r := p.send(c); r.Kind != rm.Indefinite || !r.Undelivered || r.Cause == failure.Silent || !strings.Contains(wire.Redact(r.Reason), wire.Unencodable) {
 		t.Errorf("%+v", r)
 	}
 }

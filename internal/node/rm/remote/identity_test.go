@@ -11,6 +11,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/rm/queue"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 )
 
 const ownIdentity = "data-1"
@@ -76,8 +77,8 @@ func TestEchoIsRequiredOnceSeen(t *testing.T) {
 
 			a.Store(&occupant{body: "{}"})
 			r := ask(t, cl, identified(phase), e)
-			if r.Kind != rm.Indefinite || r.Undelivered || !r.Unavailable || rm.Cause(r.Reason) != rm.WrongResponder {
-				t.Errorf("without the echo: result = %+v, want a failed attempt with the cause %s", r, rm.WrongResponder)
+			if r.Kind != rm.Indefinite || r.Undelivered || !r.Unavailable || r.Cause != failure.WrongResponder {
+				t.Errorf("without the echo: result = %+v, want a failed attempt with the cause %s", r, failure.WrongResponder)
 			}
 
 			e.Version, e.UpdatedMs = e.Version+1, e.UpdatedMs+1

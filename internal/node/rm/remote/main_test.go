@@ -3,6 +3,7 @@ package remote
 import (
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"testing"
 	"time"
 
@@ -10,7 +11,9 @@ import (
 
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/rm/queue"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -64,7 +67,20 @@ func ask(t testing.TB, cl *client, c *rm.Call, e rm.Endpoint) rm.Result {
 	t.Helper()
 	got := make(chan rm.Result, 1)
 	cl.Call(c, e, func(r rm.Result) { got <- r })
-	return receive(t, got)
+	return checkCause(t, receive(t, got))
+}
+
+// checkCause checks that the text of a failure shows its cause, because older nodes and the history have only the text.
+func checkCause(t testing.TB, r rm.Result) rm.Result {
+	t.Helper()
+	want := r.Cause
+	if slices.Contains([]failure.Cause{failure.Other, failure.Silent, failure.Unsent, failure.NotFound}, want) {
+		want = "" // no reader of a text needs these
+	}
+	if got := wire.ParseCause(r.Reason); r.Kind == rm.Indefinite && got != want {
+		t.Errorf("the cause is %q, but its text shows %q: %s", r.Cause, got, r.Reason)
+	}
+	return r
 }
 
 func receive[T any](t testing.TB, ch <-chan T) T {

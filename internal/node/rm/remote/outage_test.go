@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 )
 
 func TestOutageIsReadFromA503(t *testing.T) {
@@ -27,7 +28,7 @@ func TestOutageIsReadFromA503(t *testing.T) {
 		for _, phase := range []rm.Phase{rm.Prepare, rm.Execute, rm.Commit, rm.Status, rm.List, rm.Do, rm.Undo} {
 			e.InDoubtURL = e.StatusURL
 			r, outage := ask(t, cl, identified(phase), e), c.want != ""
-			if r.Kind != rm.Indefinite || r.Undelivered || r.Unavailable != outage || (rm.Cause(r.Reason) == rm.Unavailable) != outage || !strings.Contains(r.Reason, c.want) {
+			if r.Kind != rm.Indefinite || r.Undelivered || r.Unavailable != outage || (r.Cause == failure.Unavailable) != outage || !strings.Contains(r.Reason, c.want) {
 				t.Errorf("%s, %d %.40s: result = %+v, want a failed attempt with Unavailable = %t", phase, c.status, c.body, r, outage)
 			}
 		}

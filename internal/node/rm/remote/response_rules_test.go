@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 )
 
 func TestRequireOutcomeAcceptsOnlyAStatedOutcome(t *testing.T) {
@@ -127,7 +128,7 @@ func TestFailedCallNamesItsURLWithoutSecrets(t *testing.T) {
 		e.CommitURL = s.URL + path
 		r := ask(t, newClient(t, Config{}), call(rm.Commit), e)
 		checkReason(t, r)
-		if !strings.HasSuffix(r.Reason, "(calling "+s.URL+want+")") || rm.Cause(r.Reason) != rm.Unavailable {
+		if !strings.HasSuffix(r.Reason, "(calling "+s.URL+want+")") || r.Cause != failure.Unavailable {
 			t.Errorf("%s: %s", path, r.Reason)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	webhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
 
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/protocol/signature"
 )
 
@@ -77,7 +78,7 @@ func TestRejectedSignatureIsIndefinite(t *testing.T) {
 			results = append(results, askIn(t, signed, phase, s.URL))
 		}
 		for i, r := range results {
-			if r.Kind != rm.Indefinite || r.Undelivered || rm.Cause(r.Reason) != rm.SignatureRefused {
+			if r.Kind != rm.Indefinite || r.Undelivered || r.Cause != failure.SignatureRefused {
 				t.Errorf("%d to call %d: %+v", status, i, r)
 			}
 		}
@@ -93,7 +94,7 @@ func TestMissingCertificateIsADenial(t *testing.T) {
 	s.StartTLS()
 	t.Cleanup(s.Close)
 	cl := newClient(t, Config{TLS: s.Client().Transport.(*http.Transport).TLSClientConfig})
-	if r := askIn(t, cl, rm.Commit, s.URL); rm.Cause(r.Reason) != rm.SignatureRefused {
+	if r := askIn(t, cl, rm.Commit, s.URL); r.Cause != failure.SignatureRefused {
 		t.Errorf("result = %+v, want the cause SignatureRefused", r)
 	}
 }

@@ -2,12 +2,15 @@ package remote
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"io"
 	"net"
 	"os"
 	"slices"
 	"syscall"
+
+	"github.com/assent-tx/assent/internal/protocol/failure"
 )
 
 // silences are the errors of a connection that could not be made, or that ended without a response.
@@ -17,9 +20,18 @@ var silences = []error{
 	io.EOF, io.ErrUnexpectedEOF, os.ErrDeadlineExceeded, context.DeadlineExceeded,
 }
 
-// isSilence reports whether an error means that nothing responds at the service's address. That is false for a peer
-// that sends a bad certificate or something other than HTTP, and for an address that this node may not call.
-func isSilence(err error) bool {
+// connectionCause returns the cause of an error that came in place of a response. A peer that sends something other than
+// HTTP is not silent, and neither is an address that this node may not call.
+func connectionCause(err error) failure.Cause {
 	_, unresolved := errors.AsType[*net.DNSError](err)
-	return unresolved || slices.ContainsFunc(silences, func(silence error) bool { return errors.Is(err, silence) })
+	_, distrusted := errors.AsType[*tls.CertificateVerificationError](err)
+	switch {
+	case unresolved, slices.ContainsFunc(silences, func(silence error) bool { return errors.Is(err, silence) }):
+		return failure.Silent
+	case distrusted:
+		return failure.BadCertificate
+	case errors.Is(err, errNotGRPC):
+		return failure.NotGRPC
+	}
+	return failure.Other
 }

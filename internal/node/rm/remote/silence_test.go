@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -37,7 +38,7 @@ func TestOnlyACallThatGetsNothingIsSilent(t *testing.T) {
 		"an untrusted certificate": {url: untrusted.URL},
 		"a forbidden network":      {url: closed.URL, cfg: Config{AllowedNetworks: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}}},
 	} {
-		if r := ask(t, newClient(t, c.cfg), call(rm.Prepare), at(c.url)); r.Kind != rm.Indefinite || r.Silent != c.silent || r.Responded != c.responded {
+		if r := ask(t, newClient(t, c.cfg), call(rm.Prepare), at(c.url)); r.Kind != rm.Indefinite || (r.Cause == failure.Silent) != c.silent || r.Responded != c.responded {
 			t.Errorf("%s: result = %+v, want Silent = %t and Responded = %t", name, r, c.silent, c.responded)
 		}
 	}
@@ -51,7 +52,7 @@ func TestLockConflictIsReadFromA503(t *testing.T) {
 		`{"error":"overloaded: 64 calls in flight"}`:             false,
 		`{"conflict":false}`:                                     false,
 	} {
-		if r := ask(t, cl, call(rm.Prepare), at(responding(t, http.StatusServiceUnavailable, body))); r.Kind != rm.Indefinite || rm.IsConflict(r.Reason) != want {
+		if r := ask(t, cl, call(rm.Prepare), at(responding(t, http.StatusServiceUnavailable, body))); r.Kind != rm.Indefinite || (r.Cause == failure.LockConflict) != want {
 			t.Errorf("%s: result = %+v, want a conflict = %t", body, r, want)
 		}
 	}
@@ -79,7 +80,7 @@ func TestRedactedErrorSaysWhyASuccessDidNotCount(t *testing.T) {
 		e, asked := at(url), call(c.phase)
 		c.action.DoURL, c.action.UndoURL, c.action.Timeout = url, url, deadline
 		e.RequireOutcome, e.Actions, asked.Action = true, map[string]rm.Action{"send": c.action}, "send"
-		if shown := wire.Cause(ask(t, cl, asked, e).Reason); !strings.Contains(shown, c.want) || strings.Contains(shown, "Private") {
+		if shown := wire.Redact(ask(t, cl, asked, e).Reason); !strings.Contains(shown, c.want) || strings.Contains(shown, "Private") {
 			t.Errorf("%s, %s: the operator sees %q, want %q and nothing of the body", c.phase, c.body, shown, c.want)
 		}
 	}

@@ -2,6 +2,7 @@ package remote
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -22,6 +23,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/expiry"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/rm/queue"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/protocol/signature"
 )
 
@@ -190,14 +192,8 @@ func (t *Transport) ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 		resp, cut, err = t.roundTrip(a, req, buf)
 	}
 	switch {
-	case err != nil && deniesCertificate(err):
-		r = rm.Denied("see --participant-cert: " + err.Error())
-		r.Undelivered = neverConnected(err)
-		return r
-	case t.timedOut(err, a):
-		return rm.TimedOut(c.Phase, a.Timeout())
 	case err != nil:
-		return rm.Result{Undelivered: neverConnected(err), Silent: isSilence(err), Reason: t.describe(err, a, hidden)}
+		return t.withoutResponse(a, c, err, !neverConnected(err), hidden)
 	case fromProxy(resp, buf.Bytes()):
 		r = proxyFailure(resp)
 		r.RetryAfter = retryAfter(resp.header)
@@ -217,7 +213,7 @@ func (t *Transport) ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 			r.Unmasked = withReferences(r.Unmasked, credential)
 		}
 		// A service with an identity fails this way only with a page, which is most likely another program's.
-		if c.Identity != "" && resp.identity == "" && rm.Cause(r.Reason) == rm.ErrorInBody {
+		if c.Identity != "" && resp.identity == "" && r.Cause == failure.ErrorInBody {
 			r.Unavailable = true
 		}
 	case len(body) > rm.MaxAnswerBytes:
@@ -246,8 +242,26 @@ func (t *Transport) ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 		!resp.again && (!c.Phase.Acts() || c.Identity != "")
 	r.Unclear, r.Resent, r.RetryAfter = Unclear(&r, resp.status), resp.again, retryAfter(resp.header)
 	r.Responded, r.Identity = true, resp.identity
-	r.Throttled = r.Kind == rm.Indefinite && resp.status == http.StatusTooManyRequests
-	r.NotFound = r.Kind == rm.Indefinite && resp.status == http.StatusNotFound
+	if r.Kind == rm.Indefinite {
+		r.Cause = cmp.Or(statusCauses[resp.status], r.Cause)
+	}
+	return r
+}
+
+// statusCauses has the statuses that determine the cause of a failure, whatever the body says.
+var statusCauses = map[int]failure.Cause{http.StatusTooManyRequests: failure.RateLimited, http.StatusNotFound: failure.NotFound}
+
+// withoutResponse returns the result of a call to which no peer has responded. sent is false if it certainly was not sent.
+func (t *Transport) withoutResponse(a *queue.Attempt, c *rm.Call, err error, sent bool, hidden secrets) (r rm.Result) {
+	switch {
+	case deniesCertificate(err):
+		r = rm.Denied("see --participant-cert: " + err.Error())
+	case sent && t.timedOut(err, a):
+		r = rm.TimedOut(c.Phase, a.Timeout())
+	default:
+		r = rm.Failed(connectionCause(err), t.describe(err, a, hidden))
+	}
+	r.Undelivered = !sent
 	return r
 }
 

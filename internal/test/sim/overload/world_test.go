@@ -20,6 +20,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/replog"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/rm/queue"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
@@ -253,7 +254,7 @@ func respond[T any](w *world, c *rm.Call, timeout <-chan T) rm.Result {
 	known, _ := w.services.Load(c.Service)
 	s := known.(*service)
 	if s.throttles(c) {
-		return rm.Result{Reason: "status 429", Responded: true, Throttled: true, RetryAfter: s.retryAfter}
+		return rm.Result{Reason: "status 429", Responded: true, Cause: failure.RateLimited, RetryAfter: s.retryAfter}
 	}
 	took, up := s.accept(c)
 	if !up {
