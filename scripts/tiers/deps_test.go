@@ -18,6 +18,8 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // machine is a copy of the scripts with a PATH that has only basic tools, so that no script can change the system.
@@ -28,25 +30,18 @@ type machine struct {
 
 func newMachine(t *testing.T) *machine {
 	m := &machine{t, t.TempDir(), t.TempDir()}
-	m.ok(os.CopyFS(filepath.Join(m.root, "scripts"), os.DirFS("..")))
+	testkit.NoError(m.t, os.CopyFS(filepath.Join(m.root, "scripts"), os.DirFS("..")))
 	for tool := range strings.FieldsSeq("bash cat curl cut dirname env find go grep gzip id mkdir rm sed sha256sum sort tar tr uname") {
 		path, err := exec.LookPath(tool)
-		m.ok(err)
-		m.ok(os.Symlink(path, filepath.Join(m.bin, tool)))
+		testkit.NoError(m.t, err)
+		testkit.NoError(m.t, os.Symlink(path, filepath.Join(m.bin, tool)))
 	}
 	return m
 }
 
-func (m *machine) ok(err error) {
-	m.t.Helper()
-	if err != nil {
-		m.t.Fatal(err)
-	}
-}
-
 // fake adds a program that prints a line.
 func (m *machine) fake(name, line string) {
-	m.ok(os.WriteFile(filepath.Join(m.bin, name), []byte("#!/bin/sh\necho '"+line+"'\n"), 0o700))
+	testkit.NoError(m.t, os.WriteFile(filepath.Join(m.bin, name), []byte("#!/bin/sh\necho '"+line+"'\n"), 0o700))
 }
 
 func (m *machine) run(mirror, script string, args ...string) (string, error) {
@@ -86,7 +81,7 @@ func TestNodeDownloadIsVerified(t *testing.T) {
 	var archive bytes.Buffer
 	zipped := gzip.NewWriter(&archive)
 	files := tar.NewWriter(zipped)
-	m.ok(errors.Join(files.WriteHeader(&tar.Header{Name: name + "/bin/node", Mode: 0o755}), files.Close(), zipped.Close()))
+	testkit.NoError(m.t, errors.Join(files.WriteHeader(&tar.Header{Name: name + "/bin/node", Mode: 0o755}), files.Close(), zipped.Close()))
 	mirror := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case "/good/latest-v22.x/SHASUMS256.txt", "/corrupt/latest-v22.x/SHASUMS256.txt":

@@ -22,6 +22,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/batch"
 	"github.com/assent-tx/assent/internal/protocol/signature"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // batchClient calls one service that has a batch URL.
@@ -68,17 +69,11 @@ func (cl *batchClient) together(t *testing.T, calls ...*rm.Call) (results []<-ch
 // await waits for a condition on the batcher's state.
 func (cl *batchClient) await(t *testing.T, holds func() bool) {
 	t.Helper()
-	for end := time.Now().Add(deadline); ; time.Sleep(time.Millisecond) {
+	testkit.Await(t, "the expected state of the batcher", func() bool {
 		cl.mu.Lock()
-		ok := holds()
-		cl.mu.Unlock()
-		if ok {
-			return
-		}
-		if time.Now().After(end) {
-			t.Fatal("the batcher did not reach the expected state")
-		}
-	}
+		defer cl.mu.Unlock()
+		return holds()
+	})
 }
 
 func branchCall(phase rm.Phase, branch uint32) *rm.Call {

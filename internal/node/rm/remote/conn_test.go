@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 const yesAnswer = "HTTP/1.1 200 OK\r\nContent-Length: 14\r\n\r\n{\"vote\":\"yes\"}"
@@ -214,14 +215,10 @@ func TestUnsolicitedBytesAreDiscarded(t *testing.T) {
 	if r := ask(t, cl, call(rm.Prepare), at(url)); r.Kind != rm.Yes {
 		t.Fatalf("result = %+v, want yes", r)
 	}
-	for end := time.Now().Add(deadline); ; time.Sleep(time.Millisecond) { // the worker pools the connection after delivering the result
-		if _, idle := open(cl); idle == 1 {
-			break
-		}
-		if time.Now().After(end) {
-			t.Fatal("the connection is not kept")
-		}
-	}
+	testkit.Await(t, "the connection is kept", func() bool { // the worker pools it after delivering the result
+		_, idle := open(cl)
+		return idle == 1
+	})
 	said <- struct{}{}
 	<-said
 	if r := ask(t, cl, call(rm.Prepare), at(url)); r.Kind != rm.Yes {
@@ -258,13 +255,12 @@ func TestIdleConnectionsAreSwept(t *testing.T) {
 			t.Fatalf("result = %+v, want yes", r)
 		}
 	}
-	for end := time.Now().Add(deadline); ; time.Sleep(time.Millisecond) {
-		if n, idle := open(cl); n == 0 && idle == 0 {
-			break
-		} else if time.Now().After(end) {
-			t.Fatalf("%d connections are open, %d idle", n, idle)
+	testkit.Poller{Timeout: deadline}.Eventually(t, func() error {
+		if n, idle := open(cl); n != 0 || idle != 0 {
+			return fmt.Errorf("%d connections are open, %d idle", n, idle)
 		}
-	}
+		return nil
+	})
 	if r := ask(t, cl, call(rm.Prepare), at(s.URL)); r.Kind != rm.Yes {
 		t.Errorf("after the sweep: %+v", r)
 	}
@@ -290,13 +286,12 @@ func TestIdleConnectionsAreBounded(t *testing.T) {
 	for range 8 {
 		receive(t, results)
 	}
-	for end := time.Now().Add(deadline); ; time.Sleep(time.Millisecond) {
-		if n, idle := open(cl); n == 3 && idle == 3 {
-			break
-		} else if time.Now().After(end) {
-			t.Fatalf("%d connections are open, %d idle, want 3", n, idle)
+	testkit.Poller{Timeout: deadline}.Eventually(t, func() error {
+		if n, idle := open(cl); n != 3 || idle != 3 {
+			return fmt.Errorf("%d connections are open, %d idle, want 3", n, idle)
 		}
-	}
+		return nil
+	})
 }
 
 func TestTLSReusesConnectionsAndReportsMisconfiguration(t *testing.T) {

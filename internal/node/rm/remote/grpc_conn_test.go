@@ -26,6 +26,7 @@ import (
 	"github.com/assent-tx/assent/internal/test/support/grpctest"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
 	"github.com/assent-tx/assent/internal/test/support/proxytest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 var paying = returning(grpctest.Paid, nil)
@@ -130,13 +131,12 @@ func fillChannels(t *testing.T, cfg Config) (*payer, *proxytest.Proxy) {
 
 func (p *payer) awaitNoConnection(t *testing.T) {
 	t.Helper()
-	for end := time.Now().Add(deadline); ; time.Sleep(time.Millisecond) {
-		if n, _ := open(&client{pool: p.pool}); n == 0 {
-			return
-		} else if time.Now().After(end) {
-			t.Fatalf("%d connections stay open", n)
+	testkit.Poller{Timeout: deadline}.Eventually(t, func() error {
+		if n, _ := open(&client{pool: p.pool}); n != 0 {
+			return fmt.Errorf("%d connections stay open", n)
 		}
-	}
+		return nil
+	})
 }
 
 func TestGRPCClosesIdleConnections(t *testing.T) {

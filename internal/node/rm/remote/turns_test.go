@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	neturl "net/url"
-	"runtime"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -18,6 +17,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/test/support/bubble"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // secureService starts an HTTPS service that votes yes, and a client with a single turn that trusts it.
@@ -109,11 +109,7 @@ func TestWaitingCallUsesAConnectionThatWasReleasedMeanwhile(t *testing.T) {
 	cl.pool.turns.computing <- struct{}{}
 	got := make(chan rm.Result, 1)
 	cl.Call(call(rm.Prepare), at(url), func(r rm.Result) { got <- r })
-	for began := time.Now(); len(cl.pool.turns.admitting) == 0; runtime.Gosched() {
-		if time.Since(began) > deadline {
-			t.Fatal("the call does not wait for admission")
-		}
-	}
+	testkit.Await(t, "the call waits for admission", func() bool { return len(cl.pool.turns.admitting) != 0 })
 	inUse.release()
 	<-cl.pool.turns.computing
 	wantYes(t, receive(t, got))
