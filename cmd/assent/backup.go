@@ -372,7 +372,7 @@ func (c *restoreCmd) Run(std *streams) error {
 	if c.Check {
 		return showBackup(std.out, c.Output, c.From, head, shards)
 	}
-	id, err := replog.Restore(c.Data, c.Node, replog.Restoration{
+	id, err := replog.Restore(c.Data, c.Node, replog.RestoreConfig{
 		Cluster: head.Cluster, Incarnation: incarnation, Shards: count, Term: (incarnation - 1) * termsPerIncarnation,
 		Authenticated: head.Authenticated,
 		Snapshot: func(shard uint32) (uint64, replog.Contents, error) {
@@ -388,7 +388,7 @@ func (c *restoreCmd) Run(std *streams) error {
 
 // plan returns the states with which the restored cluster starts. f is a verified backup.
 func (c *restoreCmd) plan(f io.ReadSeeker, head backup.Header, incarnation uint32) ([]*txn.State, error) {
-	change := txn.Reincarnation{
+	change := txn.RestoreOptions{
 		Incarnation: incarnation,
 		ExpireMs:    uint64(time.Now().UnixMilli()),
 		By:          localUser(),

@@ -236,7 +236,7 @@ func show[T any](f *clientFlags, out io.Writer, response []byte, text func(io.Wr
 // read decodes a response. It ignores unknown fields, because the server may be newer.
 func read[T any](response []byte) (*T, error) {
 	v := new(T)
-	if err := rest.DecodeAnswer(response, v); err != nil {
+	if err := rest.DecodeResponse(response, v); err != nil {
 		return nil, &exitError{exitUnknown, fmt.Errorf("cannot read the response: %w", err)}
 	}
 	return v, nil

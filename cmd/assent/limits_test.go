@@ -48,7 +48,7 @@ func TestLimitFlagsReachTheirComponents(t *testing.T) {
 		"requests in flight":    {api.MaxRequestsInFlight, 500},
 		"requests in a shard":   {shard.MaxWaitingRequests, 500},
 		"connections":           {api.MaxConnections, 2*500 + 1024},
-		"unread responses":      {api.MaxAnswerBytesInFlight, int64(70 << 20)},
+		"unread responses":      {api.MaxResponseBytesInFlight, int64(70 << 20)},
 		"request timeout":       {api.RequestTimeout, 21 * time.Second},
 		"calls in flight":       {cfg.Node.DefaultMaxInFlight, 14},
 		"prepare timeout":       {cfg.Node.DefaultPrepareTimeout, 6 * time.Second},

@@ -21,16 +21,16 @@ func (c *serveCmd) configureAuth(api *server.Config, files *watchedFiles, logOut
 		} else if err != nil {
 			return fmt.Errorf("--identities: %w", err)
 		}
-		files.watch("--identities", ids.Trouble)
+		files.watch("--identities", ids.ReloadError)
 		api.Logins = server.Logins{Identities: ids, Optional: c.AcceptPlain, SubmitRate: c.SubmitRate, SubmitBurst: c.SubmitBurst}
-		api.Trail = logOutput
+		api.AuditLog = logOutput
 	}
 	if c.AuditLog != "" {
 		file := &auditFile{name: c.AuditLog, fallback: logOutput, log: log}
 		if err := file.add(nil); err != nil {
 			return fmt.Errorf("--audit-log: %w: specify a file that this user can write", err)
 		}
-		api.Trail = file
+		api.AuditLog = file
 	}
 	return nil
 }

@@ -63,7 +63,7 @@ func (c *serveCmd) limits() server.Limits {
 	return server.Limits{
 		MaxRequestBytes: int(c.MaxRequestBytes), MaxOperations: c.MaxOperations, MaxKeys: c.MaxKeys,
 		MaxRequestsInFlight: c.MaxWaitingRequests, MaxConnections: 2*c.MaxWaitingRequests + 1024, RequestTimeout: c.RequestTimeout,
-		MaxAnswerBytesInFlight: int64(c.MaxAnswerMemory),
+		MaxResponseBytesInFlight: int64(c.MaxAnswerMemory),
 	}
 }
 

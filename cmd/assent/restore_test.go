@@ -42,8 +42,8 @@ func restoredRegistry(t *testing.T, file []byte) *txn.State {
 // Shard 1 has an order that waits for a lock at shard 0. Shard 0 can be restored correctly only with what shard 1 knows.
 func TestRestoreCombinesAllShards(t *testing.T) {
 	const registered = 1 // the version of the bank's declarations at shard 0
-	id, later := txnid.New(backupMs, [10]byte{}).At(1, 2), txnid.New(backupMs+1, [10]byte{}).At(1, 2)
-	needs := lock.Fold([]lock.Need{{Key: "bank/k", Mode: lock.X}})
+	id, later := txnid.New(backupMs, [10]byte{}).WithHome(1, 2), txnid.New(backupMs+1, [10]byte{}).WithHome(1, 2)
+	needs := lock.Normalize([]lock.Need{{Key: "bank/k", Mode: lock.X}})
 	registry := txn.AppendPutService(nil, &txn.Service{Name: "bank", CommitURL: "http://bank/commit", Operations: []byte("debit")})
 	registry = txn.AppendSettleVersion(registry, "bank", 1, registered)
 	registry = txn.AppendClaim(registry, &txn.ClaimCmd{ID: id, Request: 2, Whole: true, Needs: needs})
@@ -53,7 +53,7 @@ func TestRestoreCombinesAllShards(t *testing.T) {
 			ID: id, TimeoutMs: 1000, LocalIdleMs: 1000, Foreign: []txn.LockPart{{Shard: 0, Needs: needs}},
 			Branches: []txn.BeginBranch{
 				{Service: "bank", Generation: 1, Version: used, Ops: [][]byte{{1}}},
-				{Service: "db", Generation: 2, Ops: [][]byte{{1}}, Act: &txn.Action{Name: "check", Kind: txn.Check}},
+				{Service: "db", Generation: 2, Ops: [][]byte{{1}}, Action: &txn.Action{Name: "check", Kind: txn.Check}},
 			},
 		})
 		st := restoredRegistry(t, aBackup(t, registry, order))

@@ -36,7 +36,7 @@ func (c *txnRetryCmd) Run(ctx context.Context, std *streams) error {
 	if err != nil {
 		return err
 	}
-	r, err := read[rest.Retried](response)
+	r, err := read[rest.RetryResult](response)
 	if err != nil {
 		return err
 	}
@@ -52,7 +52,7 @@ func (c *txnRetryCmd) Run(ctx context.Context, std *streams) error {
 	default:
 		outcome = "was retried, and the service responded"
 	}
-	if err := show(&c.clientFlags, std.out, response, func(out io.Writer, r *rest.Retried) {
+	if err := show(&c.clientFlags, std.out, response, func(out io.Writer, r *rest.RetryResult) {
 		fmt.Fprintf(out, "branch %s %s\n\n", quoteIfNeeded(c.Branch), outcome)
 		if r.Transaction == nil {
 			return

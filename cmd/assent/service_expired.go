@@ -163,7 +163,7 @@ func (c *serviceExpiredCmd) end(ctx context.Context, api *client, path string) e
 		if err != nil {
 			return err
 		}
-		r, err := read[rest.Retried](response)
+		r, err := read[rest.RetryResult](response)
 		if err != nil || r.Error == "" {
 			return err
 		}

@@ -64,7 +64,7 @@ func findingsText(out io.Writer, list *rest.FindingList) {
 	fmt.Fprintf(out, "%s: %s (%s)\n", strings.ToUpper(list.Status), summary,
 		strings.TrimSpace(quoteIfNeeded(list.Node)+" at "+list.At.Format(time.RFC3339)))
 	if list.KeysKeptFor.Set {
-		fmt.Fprintf(out, "Idempotency keys are kept for %s.\n", findings.Span(list.KeysKeptFor.Duration))
+		fmt.Fprintf(out, "Idempotency keys are kept for %s.\n", findings.FormatDuration(list.KeysKeptFor.Duration))
 	}
 	p := findingPrinter{out, list.At.Time}
 	for _, g := range findings.Arrange(arrangeable(list.Findings)) {
@@ -88,8 +88,8 @@ func arrangeable(list []rest.Finding) []findings.Finding {
 		all[i] = findings.Finding{
 			Kind: findings.Kind(f.Kind), Severity: findings.Severity(f.Severity), Subject: f.Subject, NotAffected: f.NotAffected, Outlook: f.Outlook,
 		}
-		for _, w := range f.Ways {
-			all[i].Ways = append(all[i].Ways, findings.Way{Case: w.Case, Advice: w.Advice, Command: w.Command})
+		for _, r := range f.Remedies {
+			all[i].Remedies = append(all[i].Remedies, findings.Remedy{Case: r.Case, Advice: r.Advice, Command: r.Command})
 		}
 	}
 	return all
@@ -105,7 +105,7 @@ func (p findingPrinter) finding(f *rest.Finding) {
 	p.facts(f, nil)
 	p.line("Not affected", quoteIfNeeded(f.NotAffected))
 	p.outlook(f.Outlook, f)
-	p.ways(f.Ways)
+	p.remedies(f.Remedies)
 	p.line("Guide", quoteIfNeeded(f.Runbook))
 }
 
@@ -122,13 +122,13 @@ func (p findingPrinter) group(g *findings.Group, members []*rest.Finding) {
 		if g.Outlook == "" {
 			p.outlook(f.Outlook, f)
 		}
-		var own []rest.WayOut
-		for i, w := range f.Ways {
-			if !g.SharesWay(i) {
-				own = append(own, w)
+		var own []rest.Remedy
+		for i, r := range f.Remedies {
+			if !g.SharesRemedy(i) {
+				own = append(own, r)
 			}
 		}
-		p.ways(own)
+		p.remedies(own)
 	}
 
 	fmt.Fprintf(p.out, "\nFor each of the %d findings above, where %s is the name in its first line:\n", len(members), g.Placeholder)
@@ -142,18 +142,18 @@ func (p findingPrinter) group(g *findings.Group, members []*rest.Finding) {
 	if g.Outlook != "" {
 		p.outlook(g.Outlook, members...)
 	}
-	var shared []rest.WayOut
-	for _, w := range g.Ways {
-		shared = append(shared, rest.WayOut{Case: w.Case, Advice: w.Advice, Command: w.Command})
+	var shared []rest.Remedy
+	for _, r := range g.Remedies {
+		shared = append(shared, rest.Remedy{Case: r.Case, Advice: r.Advice, Command: r.Command})
 	}
-	p.ways(shared)
+	p.remedies(shared)
 	p.line("Guide", quoteIfNeeded(members[0].Runbook)) // the same for all findings of a kind
 }
 
 // facts prints a finding's cause and consequences. It omits the list commands that isShared selects, if that is not nil.
 func (p findingPrinter) facts(f *rest.Finding, isShared func(command string) bool) {
 	fmt.Fprintf(p.out, "%s: %s\n", quoteIfNeeded(f.Severity), quoteIfNeeded(f.Cause))
-	p.line("Last error", quoteIfNeeded(f.Said))
+	p.line("Last error", quoteIfNeeded(f.LastError))
 	label := "Affected"
 	for _, a := range f.Affected {
 		p.line(label, quoteIfNeeded(a.Text))
@@ -176,15 +176,15 @@ func (p findingPrinter) outlook(text string, of ...*rest.Finding) {
 		p.line("Outlook", quoteIfNeeded(text))
 		return
 	}
-	spans := slices.Compact([]string{findings.Span(slices.Min(waits)), findings.Span(slices.Max(waits))})
+	spans := slices.Compact([]string{findings.FormatDuration(slices.Min(waits)), findings.FormatDuration(slices.Max(waits))})
 	p.line("Next try", "In "+strings.Join(spans, " to ")+". "+quoteIfNeeded(text))
 }
 
-func (p findingPrinter) ways(ways []rest.WayOut) {
+func (p findingPrinter) remedies(remedies []rest.Remedy) {
 	label := "What to do"
-	for _, w := range ways {
-		p.line(label, quoteIfNeeded(findings.Way{Case: w.Case}.Condition()+": "+w.Advice))
-		p.command(quoteIfNeeded(w.Command))
+	for _, r := range remedies {
+		p.line(label, quoteIfNeeded(findings.Remedy{Case: r.Case}.Condition()+": "+r.Advice))
+		p.command(quoteIfNeeded(r.Command))
 		label = ""
 	}
 }

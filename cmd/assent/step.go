@@ -69,11 +69,11 @@ func (c *txnBeginCmd) Run(ctx context.Context, std *streams) error {
 	if generatedID {
 		id := newIDFor(b.IdempotencyKey)
 		if first, err := txnid.Parse(c.RetryOf); err == nil { // the coordinator reports an invalid ID
-			id = id.Beside(first) // use the same home shard, which knows the first attempt's age
+			id = id.WithHomeOf(first) // use the same home shard, which knows the first attempt's age
 		}
 		c.ID = id.String()
 		cl.retimestamp = func(unixMs uint64) any {
-			c.ID = id.Dated(unixMs).String()
+			c.ID = id.WithTimestamp(unixMs).String()
 			return b
 		}
 	}
@@ -147,8 +147,8 @@ func (c *txnStepCmd) Run(ctx context.Context, std *streams) error {
 	if err != nil {
 		return err
 	}
-	return showStep(&c.clientFlags, std.out, response, func(a *rest.EnlistAnswer) *rest.Transaction { return a.Transaction },
-		func(out io.Writer, a *rest.EnlistAnswer) {
+	return showStep(&c.clientFlags, std.out, response, func(a *rest.EnlistResponse) *rest.Transaction { return a.Transaction },
+		func(out io.Writer, a *rest.EnlistResponse) {
 			if !c.Now {
 				transactionText(out, a.Transaction)
 				return

@@ -27,7 +27,7 @@ func (c *serviceWakeCmd) Run(ctx context.Context, std *streams) error {
 	if err != nil {
 		return err
 	}
-	return show(&c.clientFlags, std.out, response, func(out io.Writer, w *rest.Waking) {
+	return show(&c.clientFlags, std.out, response, func(out io.Writer, w *rest.WakeResult) {
 		switch {
 		case w.Asked == 0 && w.Service.Health.Outbox > 0:
 			fmt.Fprintf(out, "sending %s the messages that are due in its outbox; to see what is left: "+

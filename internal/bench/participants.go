@@ -37,7 +37,7 @@ type Participants struct {
 	workers workerPool
 
 	clusterKeys []signature.ClusterKey // nil if signatures are not verified
-	serviceKeys signature.Derived
+	serviceKeys signature.KeyCache
 }
 
 const (

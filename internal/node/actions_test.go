@@ -138,7 +138,7 @@ func (a *agency) send(route, body string) (int, string) {
 func ask[A any](a *agency, route, body string) (answer A) {
 	a.Helper()
 	code, text := a.send(route, body)
-	if err := rest.DecodeAnswer([]byte(text), &answer); err != nil || code != http.StatusOK {
+	if err := rest.DecodeResponse([]byte(text), &answer); err != nil || code != http.StatusOK {
 		a.Fatalf("%s %s: %d %s (%v)", route, body, code, text, err)
 	}
 	return answer
@@ -247,7 +247,7 @@ func TestActionsRunInInteractiveTransactions(t *testing.T) {
 	id := a.post(":begin", "").ID
 	steps := transactions + "/" + id + "/operations"
 	for range 2 {
-		got := ask[rest.EnlistAnswer](a, steps, `{"step":1,`+operations(mail, book+`,"when":"now"`)+`}`)
+		got := ask[rest.EnlistResponse](a, steps, `{"step":1,`+operations(mail, book+`,"when":"now"`)+`}`)
 		if fmt.Sprint(got.Results) != `[null {"room":12}]` {
 			t.Errorf("results %s", got.Results)
 		}
@@ -257,7 +257,7 @@ func TestActionsRunInInteractiveTransactions(t *testing.T) {
 	a.refused("INVALID_ACTION", steps, `{"step":2,`+operations(mail+`,"when":"now"`)+`}`)
 	a.refused("INVALID_ACTION", steps, `{"step":2,`+operations(mail+`,"when":"prepare"`)+`}`)
 	a.refused("INVALID_ORDER", steps, `{"step":2,`+operations(pay+`,"name":"p"`, car+`,"when":"now","after":["p"]`)+`}`)
-	ask[rest.EnlistAnswer](a, steps, `{"step":2,`+operations(pay+`,"name":"p"`, car+`,"after":["p"]`)+`}`)
+	ask[rest.EnlistResponse](a, steps, `{"step":2,`+operations(pay+`,"name":"p"`, car+`,"after":["p"]`)+`}`)
 	a.refused("INVALID_ORDER", steps, `{"step":3,`+operations(book+`,"name":"b"`, pay+`,"after":["b"]`)+`}`) // forms a cycle with step 2
 	a.post("/"+id+"/commit", "")
 	a.reaches(id, "committed: done done committed done")
@@ -406,7 +406,7 @@ func TestStuckUndoIsListedAndCanBeSettled(t *testing.T) {
 func TestOutboxIsBoundedAndItsMessagesCanBeDropped(t *testing.T) {
 	a := newAgency(t, func(c *shard.Config) { c.MaxOutboxActions = 1 })
 	at := func(shard uint32, ops ...string) string {
-		return `{"wait":"completed","id":"` + driver.NewID().At(shard, 2).String() + `",` + operations(ops...) + `}`
+		return `{"wait":"completed","id":"` + driver.NewID().WithHome(shard, 2).String() + `",` + operations(ops...) + `}`
 	}
 	a.fail("/mail", 503)
 	now, later := a.post("", at(0, pay, mail)).ID, a.post("", at(1, mail+`,"delay":"720h"`)).ID
@@ -438,7 +438,7 @@ func TestOutboxOnlyServiceShowsFailuresAndCanBeWoken(t *testing.T) {
 	id := a.submit(mail)
 	a.await("1", func() any { return a.health().Failures })
 	a.fail("/mail", 0)
-	if w := ask[rest.Waking](a, "POST /v1/services/hotel:wake", ""); w.Asked != 1 || w.Answered != 1 || w.Service.Health.Failures != 0 {
+	if w := ask[rest.WakeResult](a, "POST /v1/services/hotel:wake", ""); w.Asked != 1 || w.Answered != 1 || w.Service.Health.Failures != 0 {
 		t.Errorf("%+v", w)
 	}
 	a.reaches(id, "committed: done")

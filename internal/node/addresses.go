@@ -74,8 +74,8 @@ func (c *Config) scheme() string {
 	return "https://"
 }
 
-// announce computes the addresses that this node advertises.
-func announce(c *Config, l *listeners, member string) (cluster.Self, error) {
+// advertisedAddresses computes the addresses that this node advertises.
+func advertisedAddresses(c *Config, l *listeners, member string) (cluster.Self, error) {
 	self := cluster.Self{Member: member, Name: c.Name, Zone: c.Zone, HTTP: c.AdvertiseHTTP, GRPC: c.AdvertiseGRPC, Protection: c.Protection}
 	http := func() string {
 		if l.http == nil {
@@ -89,7 +89,7 @@ func announce(c *Config, l *listeners, member string) (cluster.Self, error) {
 	}
 	var err error
 	if self.Peer, err = cluster.PeerAddress(c.Data, member, c.AdvertisePeer, c.Founders[c.Name], c.Peer,
-		certified(c, reachedAt(l.peer))); err != nil {
+		certifiedAddress(c, reachedAt(l.peer))); err != nil {
 		return self, err
 	}
 	// Do not advertise a loopback listener: on another machine, that address leads to a different node or
@@ -117,10 +117,10 @@ func announce(c *Config, l *listeners, member string) (cluster.Self, error) {
 	return self, nil
 }
 
-// certified returns the address at which peers should dial this node. It substitutes the host name from
+// certifiedAddress returns the address at which peers should dial this node. It substitutes the host name from
 // --peer if the certificate covers that name but not the resolved address, where TLS verification
 // would fail.
-func certified(c *Config, address string) string {
+func certifiedAddress(c *Config, address string) string {
 	if c.Port.TLS == nil {
 		return address
 	}

@@ -48,7 +48,7 @@ func TestLoopbackAPIIsAdvertisedOnlyWithALoopbackPeer(t *testing.T) {
 			s.grpc = listening{at: c.grpc}
 		}
 		var log bytes.Buffer
-		self, err := announce(&Config{Data: t.TempDir(), Peer: c.peer, HTTP: c.http, GRPC: c.grpc, AdvertiseHTTP: c.advertised, Logger: slog.New(slog.NewTextHandler(&log, nil))}, s, "n1@1")
+		self, err := advertisedAddresses(&Config{Data: t.TempDir(), Peer: c.peer, HTTP: c.http, GRPC: c.grpc, AdvertiseHTTP: c.advertised, Logger: slog.New(slog.NewTextHandler(&log, nil))}, s, "n1@1")
 		if err != nil || self.Peer != c.peer || self.HTTP != c.wantHTTP || self.GRPC != c.wantGRPC || strings.Count(log.String(), "level=WARN") != c.warnings {
 			t.Errorf("%s: %+v, %v\n%s", c.what, self, err, log.String())
 		}
@@ -71,7 +71,7 @@ func TestJoiningNodeAdvertisesItsCertificateHostName(t *testing.T) {
 		pair := ca.Sign(c.cert).TLS
 		cfg := &Config{Name: "n4", Data: t.TempDir(), Peer: c.peer, HTTP: "10.0.0.4:7070", Logger: slog.New(slog.DiscardHandler)}
 		cfg.Port.TLS = &tls.Config{MinVersion: tls.VersionTLS13, GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return &pair, nil }}
-		self, err := announce(cfg, &listeners{http: listening{at: "10.0.0.4:7070"}, peer: listening{at: "10.0.0.4:7072"}}, "n4@1")
+		self, err := advertisedAddresses(cfg, &listeners{http: listening{at: "10.0.0.4:7070"}, peer: listening{at: "10.0.0.4:7072"}}, "n4@1")
 		if err != nil || self.Peer != c.want {
 			t.Errorf("%s: peer = %s, want %s; error: %v", c.what, self.Peer, c.want, err)
 		}

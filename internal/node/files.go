@@ -10,9 +10,9 @@ import (
 	"github.com/assent-tx/assent/internal/node/server"
 )
 
-// files divides up the process's file descriptor limit, so that clients that merely hold connections
+// fileBudget divides up the process's file descriptor limit, so that clients that merely hold connections
 // cannot starve the log, calls to services, or other nodes.
-type files struct {
+type fileBudget struct {
 	limit   int
 	tables  int // table files of the log's database
 	history int // indexes of the history that stay open
@@ -32,8 +32,8 @@ const (
 )
 
 // budgetFiles divides up limit, reserving a quarter for outgoing calls to services and other nodes.
-func budgetFiles(limit int, standalone bool) files {
-	f := files{limit: limit, tables: min(max(limit/8, minTables), maxTables), history: min(max(limit-historyFrom, 0)/64, maxHistory)}
+func budgetFiles(limit int, standalone bool) fileBudget {
+	f := fileBudget{limit: limit, tables: min(max(limit/8, minTables), maxTables), history: min(max(limit-historyFrom, 0)/64, maxHistory)}
 	if !standalone {
 		f.peers = min(limit/4, maxPeers)
 	}
@@ -46,7 +46,7 @@ const FilesHint = "raise the open file limit: ulimit -n, or LimitNOFILE= in the 
 
 // limited caps client connections at their share, and logs at info level if that share is small. A
 // warning follows only when a client first has to wait for a connection (see package listen).
-func (f *files) limited(l server.Limits, log *slog.Logger) server.Limits {
+func (f *fileBudget) limited(l server.Limits, log *slog.Logger) server.Limits {
 	preset := server.DefaultLimits()
 	if f.clients < cmp.Or(l.MaxRequestsInFlight, preset.MaxRequestsInFlight) {
 		log.Info("the connection limit is lower than --max-waiting-requests", "open-files", f.limit, "connections", f.clients, "hint", FilesHint)
@@ -56,7 +56,7 @@ func (f *files) limited(l server.Limits, log *slog.Logger) server.Limits {
 }
 
 // bound caps connections from other nodes at their share.
-func (f *files) bound(l net.Listener, log *slog.Logger) net.Listener {
+func (f *fileBudget) bound(l net.Listener, log *slog.Logger) net.Listener {
 	if l == nil {
 		return nil
 	}

@@ -62,14 +62,14 @@ func TestFindingsFollowOutageAndRecovery(t *testing.T) {
 	if err != nil || answer.GetStatus() != "critical" {
 		t.Fatal(answer, err)
 	}
-	if g := answer.GetFindings()[0]; g.GetSaid() != f.Said || g.GetRunbook() != f.Runbook || g.GetAffected()[0].GetList() != f.Affected[0].List || g.GetWays()[0].GetAction() != "wake" {
+	if g := answer.GetFindings()[0]; g.GetSaid() != f.LastError || g.GetRunbook() != f.Runbook || g.GetAffected()[0].GetList() != f.Affected[0].List || g.GetWays()[0].GetAction() != "wake" {
 		t.Errorf("gRPC: %v\nREST: %+v", g, f)
 	}
 
 	a.post("/"+waiter+"/rollback", "")
 	a.post("/"+id+"/branches/1:settle", `{"outcome":"rolled_back","reason":"seen","force":true}`)
 	f = a.finds("[critical hazard bank 1]")
-	a.post("/"+f.Ways[0].Target+"/resolve", `{"note":"seen"}`)
+	a.post("/"+f.Remedies[0].Target+"/resolve", `{"note":"seen"}`)
 	a.finds("[]")
 }
 
@@ -122,8 +122,8 @@ func TestFindingSaysWhetherTheServiceResponds(t *testing.T) {
 	a.submit(pay, book)
 	a.explains("service_silent", "has returned only errors")
 	a.services.Close()
-	if f := a.explains("service_silent", "has not responded"); !strings.HasPrefix(f.Ways[0].Advice, "Start it.") {
-		t.Errorf("remedies = %+v", f.Ways)
+	if f := a.explains("service_silent", "has not responded"); !strings.HasPrefix(f.Remedies[0].Advice, "Start it.") {
+		t.Errorf("remedies = %+v", f.Remedies)
 	}
 }
 
@@ -138,7 +138,7 @@ func TestFailingPreparesAreAFindingAlthoughRollbacksSucceed(t *testing.T) {
 		a.post("/"+id+"/rollback", "")
 		a.await("aborted", func() any { return ask[rest.Transaction](a, "GET /v1/transactions/"+id, "").State })
 	}
-	if f := a.explains("prepares_failing", "no new work"); f.Severity != "warning" || !strings.Contains(f.Said, "not today") {
+	if f := a.explains("prepares_failing", "no new work"); f.Severity != "warning" || !strings.Contains(f.LastError, "not today") {
 		t.Errorf("finding = %+v, want a warning with the error", f)
 	}
 	a.fail("/prepare", 0)
@@ -159,8 +159,8 @@ func TestStatusURLWithoutAnEndpointIsNamedAndItsRemedyWorks(t *testing.T) {
 	a.fail("/status", 404)
 	id := a.submit(pay, book)
 	f := a.explains("service_silent", "status URL of bank has been responding with 404")
-	if want := "assent service put bank --prepare URL --commit URL --rollback URL"; f.Ways[0].Command != want {
-		t.Errorf("remedies = %+v, want %s first", f.Ways, want)
+	if want := "assent service put bank --prepare URL --commit URL --rollback URL"; f.Remedies[0].Command != want {
+		t.Errorf("remedies = %+v, want %s first", f.Remedies, want)
 	}
 	register("")
 	a.reaches(id, "committed: committed done")

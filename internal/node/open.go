@@ -14,9 +14,9 @@ import (
 // Open makes this node part of a cluster if it is not already, then reads the log and starts applying it.
 // If Open fails or ctx ends first, the node is closed.
 func (m *Node) Open(ctx context.Context) error {
-	f, err := m.Found(ctx)
+	f, err := m.Bootstrap(ctx)
 	if err == nil {
-		err = m.follow(f)
+		err = m.startShards(f)
 	}
 	if err != nil {
 		_ = m.Close() // report the first error
@@ -25,11 +25,11 @@ func (m *Node) Open(ctx context.Context) error {
 	return nil
 }
 
-// Found is the first half of Open. It starts serving, and determines which cluster the node belongs to,
+// Bootstrap is the first half of Open. It starts serving, and determines which cluster the node belongs to,
 // bootstrapping or joining one if necessary.
-func (m *Node) Found(ctx context.Context) (cluster.Founding, error) {
-	f := cluster.Founded(m.identity)
-	m.Introduce(f)
+func (m *Node) Bootstrap(ctx context.Context) (cluster.BootstrapInfo, error) {
+	f := cluster.BootstrapInfoOf(m.identity)
+	m.SetBootstrapInfo(f)
 	if m.API != nil { // live, but not ready
 		m.serving.Go(func() {
 			if err := m.API.Serve(m.listeners.http, m.listeners.grpc); err != nil {
@@ -44,15 +44,15 @@ func (m *Node) Found(ctx context.Context) (cluster.Founding, error) {
 		return f, nil
 	}
 	c := &m.cfg
-	want := cluster.Founding{Shards: max(c.Shards, 1), Replicas: cmp.Or(c.Cluster.Replicas, 3)}
+	want := cluster.BootstrapInfo{Shards: max(c.Shards, 1), Replicas: cmp.Or(c.Cluster.Replicas, 3)}
 	var err error
 	switch {
 	case c.onlyJoins():
 		want, err = m.join(ctx)
 	case len(c.Founders) > 1 || c.Join != "":
 		c.Logger.Info("forming a cluster", "nodes", len(c.Founders))
-		want, err = m.Form(ctx, c.Founders, want)
-		if c.Join != "" && errors.Is(err, cluster.ErrNotCountedIn) {
+		want, err = m.AwaitFounders(ctx, c.Founders, want)
+		if c.Join != "" && errors.Is(err, cluster.ErrNotAMember) {
 			want, err = m.join(ctx)
 		}
 	case m.Port != nil && len(c.Founders) == 0:
@@ -71,13 +71,13 @@ func (m *Node) Found(ctx context.Context) (cluster.Founding, error) {
 // onlyJoins reports whether the node may only join a cluster and never bootstrap one.
 func (c *Config) onlyJoins() bool { return c.Join != "" && c.Founders[c.Name] == "" }
 
-func (m *Node) join(ctx context.Context) (cluster.Founding, error) {
+func (m *Node) join(ctx context.Context) (cluster.BootstrapInfo, error) {
 	m.cfg.Logger.Info("joining a cluster", "asking", m.cfg.Join)
 	return m.Join(ctx, m.cfg.Join)
 }
 
-// follow opens the log and starts the shards that apply it.
-func (m *Node) follow(f cluster.Founding) error {
+// startShards opens the log and starts the shards that apply it.
+func (m *Node) startShards(f cluster.BootstrapInfo) error {
 	m.history = m.newHistory(f.Shards)
 	if m.identity.Shards != 0 { // before the log is replayed, which could otherwise overflow the archive's queue
 		m.startHistory(m.identity.Cluster, m.identity.Incarnation)
@@ -117,7 +117,7 @@ func (m *Node) nodeConfig(shards uint32) driver.Config {
 		c.LowSpace = func() bool { return m.Log.LowSpace() }
 	}
 	c.LowAtStart = func() bool {
-		_, free, minFree := m.Log.Space()
+		_, free, minFree := m.Log.DiskSpace()
 		return free < minFree
 	}
 	if m.Port != nil {
@@ -126,7 +126,7 @@ func (m *Node) nodeConfig(shards uint32) driver.Config {
 	return c
 }
 
-func (m *Node) logConfig(f cluster.Founding) replog.Config {
+func (m *Node) logConfig(f cluster.BootstrapInfo) replog.Config {
 	c := m.cfg.Log
 	c.Dir, c.NodeID, c.Logger = m.cfg.Data, m.cfg.Name, m.cfg.Logger
 	c.ClusterID, c.Incarnation, c.Founders, c.Replicas, c.Join = f.Cluster, f.Incarnation, f.Founders, f.Replicas, f.Join

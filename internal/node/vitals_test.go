@@ -64,7 +64,7 @@ func TestVitalsReportLimitsUsageAndBackupTime(t *testing.T) {
 		a.shows(series, want)
 	}
 	later := func() string {
-		return `{"id":"` + driver.NewID().At(0, 2).String() + `",` + operations(mail+`,"delay":"1h"`) + `}`
+		return `{"id":"` + driver.NewID().WithHome(0, 2).String() + `",` + operations(mail+`,"delay":"1h"`) + `}`
 	}
 	a.post("", later())
 	a.refused("OUTBOX_FULL", transactions, later())
@@ -79,8 +79,8 @@ func TestVitalsReportLimitsUsageAndBackupTime(t *testing.T) {
 	}
 	v := list[0]
 	for what, ok := range map[string]bool{
-		"shards":   v.Answered && len(v.Shards) == 2 && v.Shards[0].Leading && v.Shards[0].Applied > 0,
-		"refusals": len(v.Refusals) == 1 && v.Refusals["OUTBOX_FULL"] == 1,
+		"shards":   v.Responded && len(v.Shards) == 2 && v.Shards[0].Leading && v.Shards[0].Applied > 0,
+		"refusals": len(v.Rejections) == 1 && v.Rejections["OUTBOX_FULL"] == 1,
 		"keys":     v.NoKeys["bank"] == 1,
 		"log":      v.LogWrites > 0 && v.LogLatency > 0,
 		"disk":     v.Disk.Free > 0 && v.Disk.Free <= v.Disk.Size && a.metric("disk_free_bytes") > 0,

@@ -302,7 +302,7 @@ func TestMarkersAreDeletedBelowTheWatermark(t *testing.T) {
 	a := f.open()
 	now := time.Now()
 	inShard := func(shard uint32, at time.Time) *participant.Call {
-		c := newCall(newID(at, 0).At(shard, 2), message(f.topic, "k"))
+		c := newCall(newID(at, 0).WithHome(shard, 2), message(f.topic, "k"))
 		c.Shard, c.Shards = shard, 2
 		return c
 	}

@@ -215,7 +215,7 @@ func (e *env) exchange(timeout time.Duration, method, url string, h http.Header,
 		return response{Result: rm.Result{Reason: err.Error()}}
 	}
 	defer resp.Body.Close()
-	received, err := io.ReadAll(io.LimitReader(resp.Body, rm.MaxAnswerBytes+1))
+	received, err := io.ReadAll(io.LimitReader(resp.Body, rm.MaxResponseBytes+1))
 	a = response{
 		status:      resp.StatusCode,
 		busy:        resp.StatusCode == http.StatusServiceUnavailable,
@@ -226,8 +226,8 @@ func (e *env) exchange(timeout time.Duration, method, url string, h http.Header,
 	switch {
 	case err != nil:
 		a.Reason = err.Error()
-	case len(received) > rm.MaxAnswerBytes:
-		a.Reason = fmt.Sprintf("a response of more than %d bytes", rm.MaxAnswerBytes)
+	case len(received) > rm.MaxResponseBytes:
+		a.Reason = fmt.Sprintf("a response of more than %d bytes", rm.MaxResponseBytes)
 	}
 	return a
 }

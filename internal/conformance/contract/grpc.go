@@ -30,7 +30,7 @@ func (in invocation) sendGRPC(phase string) (a response) {
 		transport = suite.unsignedGRPC
 	}
 	e := &rm.Endpoint{Actions: map[string]rm.Action{c.Action: *in.target.GRPC}}
-	a.Result, _ = transport.Ask(queue.NewAttempt(suite.target.StepTimeout), c, e)
+	a.Result, _ = transport.Send(queue.NewAttempt(suite.target.StepTimeout), c, e)
 	a.busy = a.Kind == rm.Indefinite && (a.Cause == failure.RateLimited || slices.Contains(busyCodes, grpccodes.Code(a.GRPCCode)))
 	switch {
 	case a.Kind == rm.Refused:

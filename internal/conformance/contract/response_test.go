@@ -80,7 +80,7 @@ func TestSuiteRequiresResponsesCoordinatorAccepts(t *testing.T) {
 		"no content":                   {rewrite: text(204, ""), noStatus: true},
 		"any object":                   {rewrite: text(201, `{"id":1}`), noStatus: true},
 		"null":                         {rewrite: text(200, "null"), noStatus: true},
-		"over the response size limit": {rewrite: text(200, `{"x":"`+strings.Repeat("x", rm.MaxAnswerBytes)+`"}`), noStatus: true, fails: true},
+		"over the response size limit": {rewrite: text(200, `{"x":"`+strings.Repeat("x", rm.MaxResponseBytes)+`"}`), noStatus: true, fails: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

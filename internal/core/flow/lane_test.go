@@ -5,7 +5,7 @@ import "testing"
 func TestFirstAttemptOfACommitAlwaysHasASlot(t *testing.T) {
 	l := NewLane[*Call](1, &Profile{})
 	l.SetSlots(64)
-	for _, k := range []Class{Beginning, Continuing, FinishingAgain} {
+	for _, k := range []Class{Beginning, Continuing, FinishingRetry} {
 		for c := (&Call{Class: k}); l.MayStart(1, c); c = (&Call{Class: k}) {
 			l.Start(1, c)
 		}

@@ -5,54 +5,56 @@ import "slices"
 // A service with a declared rate gets its calls at evenly spaced times, called turns. One Lender in the cluster has the
 // schedule of turns, and the Pacer of each node borrows from it:
 //
-//	Pacer (every node)  --Ask: the calls that wait, and those that did not-->  Lender (the leader of one shard)
-//	                    <--Loan: the times of this node's next turns-------
+//	Pacer (every node)  --LoanRequest: the calls that wait, and those that did not-->  Lender (the leader of one shard)
+//	                    <--Loan: the times of this node's next turns---------------
 //
-// Nothing is logged. A lost loan only leaves its turns unused, and a new lender learns the schedule from the nodes' asks.
+// Nothing is logged. A lost loan only leaves its turns unused, and a new lender learns the schedule from the nodes' requests.
 
 const (
 	// Turns are marginPercent further apart than the rate demands. A provider that accepts one call at a time would
 	// otherwise reject the call after any call that was slightly delayed.
 	marginPercent = 2
-	// A turn is lent at most aheadUs before its time. That must cover askEveryUs and a round trip between nodes. It is
+	// A turn is lent at most aheadUs before its time. That must cover requestIntervalUs and a round trip between nodes. It is
 	// short so that a turn goes to the call that needs it most by then.
 	aheadUs = 200_000
-	// LoanTimeoutUs is how long a node waits for a loan, and how long the lender waits for a node's next ask.
+	// LoanTimeoutUs is how long a node waits for a loan, and how long the lender waits for a node's next request.
 	LoanTimeoutUs = 500_000
 	// Calls that did not wait put the next turn off by at most maxDebtUs, plus two intervals. Otherwise the
 	// retries of commits during an outage would block new work for hours afterwards.
 	maxDebtUs = 10_000_000
 )
 
-// Claim is the priority of a call for the turns of a declared rate. A lower claim goes first.
-type Claim uint8
+// Priority orders the calls that wait for the turns of a declared rate. The lowest value goes first.
+type Priority uint8
 
-// The claims.
+// The priorities.
 const (
-	Exempt   Claim = iota // the call never waits for a turn
-	ForUndo               // the first attempt of an undo
-	ForBegun              // a further call of a transaction that has called the service, or a retry after a 429
-	ForNew                // new work, messages and all other retries
+	Exempt   Priority = iota // the call never waits for a turn
+	ForUndo                  // the first attempt of an undo
+	ForBegun                 // a further call of a transaction that has called the service, or a retry after a 429
+	ForNew                   // new work, messages and all other retries
 )
 
-// Wants counts the calls that wait for a turn, by claim.
-type Wants struct {
+// WaitingCalls counts the calls that wait for a turn, by priority.
+type WaitingCalls struct {
 	Undos int `json:"undos"`
 	Begun int `json:"begun"`
 	New   int `json:"new"`
 }
 
-func (w *Wants) of(c Claim) *int {
+func (w *WaitingCalls) of(c Priority) *int {
 	return [...]*int{ForUndo: &w.Undos, ForBegun: &w.Begun, ForNew: &w.New}[c]
 }
 
-func (w Wants) total() int { return w.Undos + w.Begun + w.New }
+func (w WaitingCalls) total() int { return w.Undos + w.Begun + w.New }
 
 // Plus returns the sum of two counts.
-func (w Wants) Plus(o Wants) Wants { return Wants{w.Undos + o.Undos, w.Begun + o.Begun, w.New + o.New} }
+func (w WaitingCalls) Plus(o WaitingCalls) WaitingCalls {
+	return WaitingCalls{w.Undos + o.Undos, w.Begun + o.Begun, w.New + o.New}
+}
 
-// first returns the claim of the call that goes first. Some call must be waiting.
-func (w Wants) first() Claim {
+// first returns the priority of the call that goes first. Some call must be waiting.
+func (w WaitingCalls) first() Priority {
 	switch {
 	case w.Undos > 0:
 		return ForUndo
@@ -63,7 +65,7 @@ func (w Wants) first() Claim {
 }
 
 // after returns the calls that still wait after that many turns.
-func (w Wants) after(turns int) Wants {
+func (w WaitingCalls) after(turns int) WaitingCalls {
 	for c := ForUndo; c <= ForNew; c++ {
 		served := min(*w.of(c), turns)
 		*w.of(c) -= served
@@ -72,16 +74,16 @@ func (w Wants) after(turns int) Wants {
 	return w
 }
 
-// Ask is a node's request for turns. Like Loan, it is sent between nodes, so its times are relative to the moment of sending.
-type Ask struct {
-	Wants Wants `json:"wants"` // the waiting calls for which the node has no turn yet
-	// Charged is the number of calls that the node has sent without a turn since its previous ask.
+// LoanRequest is a node's request for turns. Like Loan, it is sent between nodes, so its times are relative to the moment of sending.
+type LoanRequest struct {
+	Wants WaitingCalls `json:"wants"` // the waiting calls for which the node has no turn yet
+	// Charged is the number of calls that the node has sent without a turn since its previous request.
 	Charged int `json:"charged"`
 	// BusyUs is how long the node knows all turns to be taken.
 	BusyUs int64 `json:"busy_us"`
 }
 
-// Loan is the response to an Ask.
+// Loan is the response to a LoanRequest.
 type Loan struct {
 	TurnsUs []int64 `json:"turns_us"` // the times of the node's new turns, in order
 	BusyUs  int64   `json:"busy_us"`  // the time of the first turn that no node has yet
@@ -100,28 +102,28 @@ type Lender struct {
 }
 
 type borrower struct {
-	node    string
-	askedUs int64
-	wants   Wants
-	turnsUs []int64 // the turns that the node will collect with its next ask
+	node        string
+	requestedUs int64
+	wants       WaitingCalls
+	turnsUs     []int64 // the turns that the node will collect with its next request
 }
 
 func intervalNs(callsPerSecond float64) int64 {
 	return int64(1e9 / callsPerSecond * (100 + marginPercent) / 100)
 }
 
-// Lend responds to a node's ask. callsPerSecond is the service's current rate, which must be positive.
-func (l *Lender) Lend(nowUs int64, callsPerSecond float64, node string, ask Ask) Loan {
-	l.borrowers = slices.DeleteFunc(l.borrowers, func(b *borrower) bool { return nowUs-b.askedUs > LoanTimeoutUs })
+// Lend responds to a node's request. callsPerSecond is the service's current rate, which must be positive.
+func (l *Lender) Lend(nowUs int64, callsPerSecond float64, node string, request LoanRequest) Loan {
+	l.borrowers = slices.DeleteFunc(l.borrowers, func(b *borrower) bool { return nowUs-b.requestedUs > LoanTimeoutUs })
 	at := slices.IndexFunc(l.borrowers, func(b *borrower) bool { return b.node == node })
 	if at < 0 {
 		at = len(l.borrowers)
 		l.borrowers = append(l.borrowers, &borrower{node: node})
-		l.nextNs = max(l.nextNs, (nowUs+ask.BusyUs)*1000) // the node may have turns that this lender has not lent
+		l.nextNs = max(l.nextNs, (nowUs+request.BusyUs)*1000) // the node may have turns that this lender has not lent
 	}
-	l.reschedule(nowUs, intervalNs(callsPerSecond), ask.Charged)
+	l.reschedule(nowUs, intervalNs(callsPerSecond), request.Charged)
 	asker := l.borrowers[at]
-	asker.askedUs, asker.wants = nowUs, ask.Wants.after(len(asker.turnsUs))
+	asker.requestedUs, asker.wants = nowUs, request.Wants.after(len(asker.turnsUs))
 	l.assign(nowUs)
 
 	loan := Loan{BusyUs: l.nextNs/1000 - nowUs}
@@ -152,7 +154,7 @@ func (l *Lender) reschedule(nowUs, intervalNs int64, charged int) {
 func maxBusyUs(intervalUs int64) int64 { return maxDebtUs + 2*intervalUs }
 
 // assign gives out the turns of the next aheadUs, also to the nodes that are not asking at this moment. Each turn goes
-// to the node with the best claim. Nodes with equal claims alternate.
+// to the node with the best priority. Nodes with equal priorities alternate.
 func (l *Lender) assign(nowUs int64) {
 	for ; l.nextNs <= (nowUs+aheadUs)*1000; l.nextNs += l.intervalNs {
 		best := -1

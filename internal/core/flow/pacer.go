@@ -3,23 +3,23 @@ package flow
 import "slices"
 
 const (
-	// A node that wants more turns than it has got asks again after askEveryUs.
-	askEveryUs = 50_000
+	// A node that wants more turns than it has got asks again after requestIntervalUs.
+	requestIntervalUs = 50_000
 	// A turn can be used until graceUs after its time, so that a late timer or a busy slot loses nothing.
 	graceUs = 100_000
 )
 
 // Pacer holds one node's turns for a service with a declared rate; see lender.go. All lanes of the service share it. A
-// turn belongs to no particular call: when its time comes, the waiting call with the best claim takes it.
+// turn belongs to no particular call: when its time comes, the waiting call with the best priority takes it.
 type Pacer struct {
 	callsPerSecond float64
 	turnsUs        []int64 // the borrowed turns, in order
 	charged        int     // the calls without a turn that the lender has not heard of yet
 
-	asked   Ask   // the latest ask
-	asking  bool  // an ask is on its way
-	unmet   bool  // the latest loan was too small, so the lender keeps assigning turns until the next ask
-	askAtUs int64 // the earliest time of the next ask
+	lastRequest LoanRequest
+	requesting  bool  // a request is on its way
+	unmet       bool  // the latest loan was too small, so the lender keeps assigning turns until the next request
+	requestAtUs int64 // the earliest time of the next request
 
 	// The latest loan arrived at loanUs. It said that all turns are taken until busyUs, and what the other nodes want.
 	loanUs, busyUs int64
@@ -60,7 +60,7 @@ func (p *Pacer) HasTurn(nowUs int64) bool {
 // UseTurn gives the turn that HasTurn has just reported to a call.
 func (p *Pacer) UseTurn(c *Call) {
 	p.turnsUs = p.turnsUs[1:]
-	if c.Claim == ForNew {
+	if c.Priority == ForNew {
 		p.furtherTurns = max(c.Turns-1, 0)
 	}
 }
@@ -70,37 +70,37 @@ func (p *Pacer) Charge(calls int) { p.charged += calls }
 
 // wants returns the waiting calls for which turns must be borrowed. If a turn is due and unused, the calls are waiting
 // for something else, such as a slot, and further turns would only be taken from other nodes.
-func (p *Pacer) wants(nowUs int64, waiting Wants) Wants {
+func (p *Pacer) wants(nowUs int64, waiting WaitingCalls) WaitingCalls {
 	if p.HasTurn(nowUs) {
-		return Wants{}
+		return WaitingCalls{}
 	}
 	return waiting.after(len(p.turnsUs))
 }
 
-func (p *Pacer) hasNews(nowUs int64, waiting Wants) bool {
+func (p *Pacer) hasNews(nowUs int64, waiting WaitingCalls) bool {
 	return p.unmet || p.charged > 0 || p.wants(nowUs, waiting).total() > 0
 }
 
-// Ask returns a request to send to the lender, if one is due. The caller must report its outcome with Receive or Fail.
-// While the lender is unreachable, Ask also gives the node turns from its own share, and the request only finds out
+// NextRequest returns a request to send to the lender, if one is due. The caller must report its outcome with Receive or Fail.
+// While the lender is unreachable, NextRequest also gives the node turns from its own share, and the request only finds out
 // whether the lender is back.
-func (p *Pacer) Ask(nowUs int64, waiting Wants) (ask Ask, due bool) {
-	if nowUs < p.askAtUs || p.asking && p.own == nil || !p.hasNews(nowUs, waiting) {
-		return Ask{}, false
+func (p *Pacer) NextRequest(nowUs int64, waiting WaitingCalls) (request LoanRequest, due bool) {
+	if nowUs < p.requestAtUs || p.requesting && p.own == nil || !p.hasNews(nowUs, waiting) {
+		return LoanRequest{}, false
 	}
-	ask = Ask{Wants: p.wants(nowUs, waiting), Charged: p.charged, BusyUs: max(p.busyUs-nowUs, 0)}
-	p.asked, p.charged = ask, 0
+	request = LoanRequest{Wants: p.wants(nowUs, waiting), Charged: p.charged, BusyUs: max(p.busyUs-nowUs, 0)}
+	p.lastRequest, p.charged = request, 0
 	if p.own != nil {
-		p.lendToItself(nowUs, ask)
-		ask = Ask{BusyUs: max(p.busyUs-nowUs, p.intervalUs())} // another node may just be using its share
+		p.lendToItself(nowUs, request)
+		request = LoanRequest{BusyUs: max(p.busyUs-nowUs, p.intervalUs())} // another node may just be using its share
 	}
-	due, p.asking = !p.asking, true
-	return ask, due
+	due, p.requesting = !p.requesting, true
+	return request, due
 }
 
-func (p *Pacer) lendToItself(nowUs int64, ask Ask) {
-	loan := p.own.Lend(nowUs, p.share.of(p.callsPerSecond), "", ask)
-	loan.BusyUs = ask.BusyUs // the gaps in the node's own schedule are free for the whole cluster once the lender is back
+func (p *Pacer) lendToItself(nowUs int64, request LoanRequest) {
+	loan := p.own.Lend(nowUs, p.share.of(p.callsPerSecond), "", request)
+	loan.BusyUs = request.BusyUs // the gaps in the node's own schedule are free for the whole cluster once the lender is back
 	if n := len(loan.TurnsUs); n > 0 {
 		loan.BusyUs = loan.TurnsUs[n-1] + p.intervalUs()
 	}
@@ -111,7 +111,7 @@ func (p *Pacer) intervalUs() int64 { return intervalNs(p.callsPerSecond) / 1000 
 
 // Receive takes the lender's response.
 func (p *Pacer) Receive(nowUs int64, loan Loan) {
-	p.asking, p.own = false, nil
+	p.requesting, p.own = false, nil
 	loan.BusyUs = min(loan.BusyUs, maxBusyUs(p.intervalUs())) // the loan may be for a rate that has just been raised
 	p.add(nowUs, loan)
 }
@@ -122,27 +122,27 @@ func (p *Pacer) add(nowUs int64, loan Loan) {
 	}
 	slices.Sort(p.turnsUs)
 	p.loanUs, p.busyUs, p.others = nowUs, nowUs+loan.BusyUs, loan.Others
-	p.unmet, p.askAtUs = len(loan.TurnsUs) < p.asked.Wants.total(), nowUs
+	p.unmet, p.requestAtUs = len(loan.TurnsUs) < p.lastRequest.Wants.total(), nowUs
 	if p.unmet {
-		p.askAtUs += askEveryUs
+		p.requestAtUs += requestIntervalUs
 	}
 }
 
 // Fail reports that the lender has not responded. The node then uses its share until the lender responds again.
 func (p *Pacer) Fail(nowUs int64, share Share) {
-	p.asking, p.share = false, share
+	p.requesting, p.share = false, share
 	if p.own != nil {
 		return
 	}
 	// All nodes lose the lender at the same moment. Each begins at another turn, so that their calls do not coincide.
 	firstUs := max(p.busyUs, nowUs) + int64(share.First)*p.intervalUs()
 	p.own = &Lender{intervalNs: intervalNs(share.of(p.callsPerSecond)), nextNs: firstUs * 1000}
-	p.charged += p.asked.Charged
+	p.charged += p.lastRequest.Charged
 }
 
-// WakeAtUs returns when the caller should call HasTurn and Ask again even if no call has arrived or ended. It returns 0
+// WakeAtUs returns when the caller should call HasTurn and NextRequest again even if no call has arrived or ended. It returns 0
 // if there is no such time.
-func (p *Pacer) WakeAtUs(nowUs int64, waiting Wants) (atUs int64) {
+func (p *Pacer) WakeAtUs(nowUs int64, waiting WaitingCalls) (atUs int64) {
 	switch due := p.HasTurn(nowUs); {
 	case waiting.total() == 0 || len(p.turnsUs) == 0:
 	case due: // no call could take the turn
@@ -150,14 +150,14 @@ func (p *Pacer) WakeAtUs(nowUs int64, waiting Wants) (atUs int64) {
 	default:
 		atUs = p.turnsUs[0]
 	}
-	mayAsk := !p.asking || p.own != nil
-	if askAtUs := max(p.askAtUs, nowUs+1); mayAsk && p.hasNews(nowUs, waiting) && (atUs == 0 || askAtUs < atUs) {
-		atUs = askAtUs
+	mayRequest := !p.requesting || p.own != nil
+	if requestAtUs := max(p.requestAtUs, nowUs+1); mayRequest && p.hasNews(nowUs, waiting) && (atUs == 0 || requestAtUs < atUs) {
+		atUs = requestAtUs
 	}
 	return atUs
 }
 
-// Ahead counts the first calls of transactions that wait in one line, and the turns that those transactions need in all.
+// Ahead counts the first calls of transactions that wait in one queue, and the turns that those transactions need in all.
 type Ahead struct{ Calls, Turns int }
 
 // TurnWait is how long new work would wait for its first turn, and the interval between turns. The zero value means that
@@ -166,15 +166,15 @@ type TurnWait struct{ WaitUs, IntervalUs int64 }
 
 // Predict returns the wait of new work that would queue behind ahead. waiting counts all calls that wait at this node,
 // including those ahead.
-func (p *Pacer) Predict(nowUs int64, waiting Wants, ahead Ahead) TurnWait {
-	// The line alternates with the node's other new work, and the node alternates with the other nodes.
+func (p *Pacer) Predict(nowUs int64, waiting WaitingCalls, ahead Ahead) TurnWait {
+	// The queue alternates with the node's other new work, and the node alternates with the other nodes.
 	here := ahead.Turns + min(waiting.New-ahead.Calls, ahead.Calls+1)
 	turns := here + waiting.Undos + waiting.Begun
 	elsewhere := 0
 	for _, wanted := range p.others {
 		elsewhere += min(wanted, ahead.Calls+1) * (1 + p.furtherTurns) // their work is taken to be like this node's
 	}
-	// A node without waiting calls does not ask, so the others have been served since its latest loan.
+	// A node without waiting calls requests no turns, so the others have been served since its latest loan.
 	takenUs := max(p.busyUs+int64(elsewhere)*p.intervalUs()-nowUs-aheadUs, 0)
 	rate := p.callsPerSecond
 	if p.own != nil {

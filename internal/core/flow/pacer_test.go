@@ -9,7 +9,7 @@ import (
 // borrowingNode is a pacer whose calls start as soon as they have a turn.
 type borrowingNode struct {
 	Pacer
-	waiting  Wants
+	waiting  WaitingCalls
 	startsUs []int64
 }
 
@@ -21,7 +21,7 @@ type lending struct {
 	nowUs  int64
 }
 
-func newLending(rate float64, waiting ...Wants) *lending {
+func newLending(rate float64, waiting ...WaitingCalls) *lending {
 	l := &lending{rate: rate, lender: &Lender{}, nowUs: 1}
 	for _, w := range waiting {
 		n := &borrowingNode{waiting: w}
@@ -38,11 +38,11 @@ func (l *lending) run(seconds float64) {
 				n.UseTurn(&Call{})
 				n.waiting, n.startsUs = n.waiting.after(1), append(n.startsUs, l.nowUs)
 			}
-			switch ask, due := n.Ask(l.nowUs, n.waiting); {
+			switch request, due := n.NextRequest(l.nowUs, n.waiting); {
 			case due && l.lender == nil:
 				n.Fail(l.nowUs, Share{Led: 2, Shards: 2 * len(l.nodes), First: i})
 			case due:
-				n.Receive(l.nowUs, l.lender.Lend(l.nowUs, l.rate, fmt.Sprint(i), ask))
+				n.Receive(l.nowUs, l.lender.Lend(l.nowUs, l.rate, fmt.Sprint(i), request))
 			}
 		}
 	}
@@ -67,11 +67,11 @@ func (l *lending) keepsTheInterval(t *testing.T) {
 	}
 }
 
-var flooded = Wants{New: 1_000_000}
+var flooded = WaitingCalls{New: 1_000_000}
 
 func TestFloodedNodesShareWhatOthersLeave(t *testing.T) {
 	for _, rate := range []float64{0.5, 20, 5000} {
-		l := newLending(rate, flooded, Wants{New: 3}, flooded)
+		l := newLending(rate, flooded, WaitingCalls{New: 3}, flooded)
 		seconds := max(10, 200/rate)
 		l.run(seconds)
 		a, light, b := len(l.nodes[0].startsUs), len(l.nodes[1].startsUs), len(l.nodes[2].startsUs)
@@ -82,7 +82,7 @@ func TestFloodedNodesShareWhatOthersLeave(t *testing.T) {
 }
 
 func TestBetterClaimsGetTheTurnsOfAllNodes(t *testing.T) {
-	l := newLending(1, flooded, Wants{Begun: 3}, Wants{Undos: 3})
+	l := newLending(1, flooded, WaitingCalls{Begun: 3}, WaitingCalls{Undos: 3})
 	l.run(10)
 	l.keepsTheInterval(t)
 	// The first node asks first, and gets one turn before the lender knows of the others.
@@ -105,7 +105,7 @@ func TestCallsStayApartWhileTheLenderChanges(t *testing.T) {
 
 func TestCallsWithoutATurnDelayLaterTurnsWithinABound(t *testing.T) {
 	for charged, wantSeconds := range map[int]int64{30: 3, 1_000_000: maxDebtUs / second} {
-		l := newLending(10, Wants{New: 1})
+		l := newLending(10, WaitingCalls{New: 1})
 		l.nodes[0].Charge(charged)
 		l.run(20)
 		if got := l.starts(); len(got) != 1 || got[0]/second != wantSeconds {
@@ -117,10 +117,10 @@ func TestCallsWithoutATurnDelayLaterTurnsWithinABound(t *testing.T) {
 func TestNodeThatCannotUseItsTurnsAsksForNoMore(t *testing.T) {
 	var p Pacer
 	p.SetRate(100)
-	ask, _ := p.Ask(1, flooded)
-	p.Receive(1, new(Lender).Lend(1, 100, "", ask))
-	if ask, _ = p.Ask(1+askEveryUs, flooded); ask.Wants.total() > 0 {
-		t.Errorf("it asks for %+v", ask.Wants)
+	request, _ := p.NextRequest(1, flooded)
+	p.Receive(1, new(Lender).Lend(1, 100, "", request))
+	if request, _ = p.NextRequest(1+requestIntervalUs, flooded); request.Wants.total() > 0 {
+		t.Errorf("it asks for %+v", request.Wants)
 	}
 }
 
@@ -128,14 +128,14 @@ func TestPacedLaneStartsOnlyTheCallsThatATurnIsOfferedTo(t *testing.T) {
 	l := NewLane[*Call](1, &Profile{})
 	l.SetSlots(64)
 	l.SetPaced(true)
-	commit, hanging := &Call{Class: Finishing}, &Call{Class: Hanging, Claim: ForNew}
-	for _, c := range []*Call{{Class: Beginning, Claim: ForNew}, {Class: Beginning, Claim: ForNew}, hanging, commit} {
+	commit, hanging := &Call{Class: Finishing}, &Call{Class: Hanging, Priority: ForNew}
+	for _, c := range []*Call{{Class: Beginning, Priority: ForNew}, {Class: Beginning, Priority: ForNew}, hanging, commit} {
 		l.Add(c)
 	}
 	if c, _ := l.Next(1); c != commit {
 		t.Errorf("the commit waits behind %+v", c)
 	}
-	if c, ok := l.NextFor(1, ForBegun); ok || l.Wants() != (Wants{New: 3}) {
+	if c, ok := l.NextFor(1, ForBegun); ok || l.Wants() != (WaitingCalls{New: 3}) {
 		t.Errorf("%+v starts, and the lane wants %+v", c, l.Wants())
 	}
 	l.NextFor(1, ForNew)

@@ -11,12 +11,12 @@ type Pool struct {
 	Reserve int64
 }
 
-// Places applies the fair-share rule to the last 1/reserveDivisor of a limit, which keeps room for small users.
+// NewPool applies the fair-share rule to the last 1/reserveDivisor of a limit, which keeps room for small users.
 const reserveDivisor = 8
 
-// Places returns the pool for a limit, given how much of the limit is still free. The fair-share rule applies only when
+// NewPool returns the pool for a limit, given how much of the limit is still free. The fair-share rule applies only when
 // the limit is nearly used up.
-func Places(limit, free int64) Pool { return Pool{Free: free, Reserve: max(limit/reserveDivisor, 1)} }
+func NewPool(limit, free int64) Pool { return Pool{Free: free, Reserve: max(limit/reserveDivisor, 1)} }
 
 // Scarce reports whether so little is free that the fair-share rule applies.
 func (p Pool) Scarce() bool { return p.Reserve == 0 || max(p.Free, 1) < p.Reserve }

@@ -18,8 +18,8 @@ func BenchmarkClaimDrop(b *testing.B) {
 			for i := range keys {
 				needs = append(needs, Need{Key: fmt.Sprintf("service-%d/accounts/%d", i%2, i), Mode: X})
 			}
-			table.Claim(benchID(1), 1, Fold([]Need{{"service-0/accounts/o", X}, {"service-1/accounts/o", X}}))
-			set := Fold(needs)
+			table.Claim(benchID(1), 1, Normalize([]Need{{"service-0/accounts/o", X}, {"service-1/accounts/o", X}}))
+			set := Normalize(needs)
 			var woken []txnid.ID
 			b.ReportAllocs()
 			for b.Loop() {
@@ -32,7 +32,7 @@ func BenchmarkClaimDrop(b *testing.B) {
 	}
 }
 
-func BenchmarkFold(b *testing.B) {
+func BenchmarkNormalize(b *testing.B) {
 	for _, keys := range []int{1, 2, 256} {
 		b.Run(fmt.Sprintf("keys=%d", keys), func(b *testing.B) {
 			var needs []Need
@@ -41,7 +41,7 @@ func BenchmarkFold(b *testing.B) {
 			}
 			b.ReportAllocs()
 			for b.Loop() {
-				Fold(needs)
+				Normalize(needs)
 			}
 		})
 	}
@@ -62,7 +62,7 @@ func BenchmarkHotKey(b *testing.B) {
 
 func hotKey(b *testing.B, table *Table, waiters int) {
 	may := func(txnid.ID) bool { return true }
-	set := Fold([]Need{{"s/hot", X}})
+	set := Normalize([]Need{{"s/hot", X}})
 	for i := range waiters + 1 {
 		table.Claim(benchID(i), uint64(i), set)
 	}
@@ -87,7 +87,7 @@ func BenchmarkWoundMany(b *testing.B) {
 	const holders = 10_000
 	sets := make([][]Need, holders)
 	for i := range sets {
-		sets[i] = Fold([]Need{{fmt.Sprintf("s/%d", i), X}})
+		sets[i] = Normalize([]Need{{fmt.Sprintf("s/%d", i), X}})
 	}
 	for b.Loop() {
 		table, gone := NewTable(), map[txnid.ID]bool{}
@@ -113,7 +113,7 @@ func BenchmarkWoundMany(b *testing.B) {
 func BenchmarkSnapshot(b *testing.B) {
 	table := NewTable()
 	for i := range 10_000 {
-		table.Claim(benchID(i), uint64(i), Fold([]Need{{fmt.Sprintf("bank/accounts/%d", i/2), X}}))
+		table.Claim(benchID(i), uint64(i), Normalize([]Need{{fmt.Sprintf("bank/accounts/%d", i/2), X}}))
 	}
 	var buf []byte
 	b.Run("append", func(b *testing.B) {

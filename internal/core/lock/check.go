@@ -70,9 +70,9 @@ func (t *Table) checkClaim(c *claim) error {
 				return fmt.Errorf("%q is at a node that is not in the table", s.key)
 			case s.node != nil && j < next && holds[s.key]:
 				return fmt.Errorf("%q is held twice", s.key)
-			case s.converts && (j != next || c.holds(s.key) == nil):
+			case s.upgrades && (j != next || c.holds(s.key) == nil):
 				return fmt.Errorf("%q converts what is not held", s.key)
-			case !s.converts && j == next && c.holds(s.key) != nil:
+			case !s.upgrades && j == next && c.holds(s.key) != nil:
 				return fmt.Errorf("%q waits for what is held", s.key)
 			}
 			if s.node != nil && j < next {
@@ -125,7 +125,7 @@ func (t *Table) checkNode(n *node) error {
 	if n.empty() {
 		return errors.New("nobody holds it or waits")
 	}
-	var holding, waiting tally
+	var holding, waiting modeCounts
 	queues := false // set at the first waiter that is not a lock upgrade
 	for s := n.holders.head; s != nil; s = s.next {
 		if err := t.checkSlot(n, &n.holders, s); err != nil {
@@ -146,8 +146,8 @@ func (t *Table) checkNode(n *node) error {
 		if s.claim.granted() || s.claim.outstanding() != s {
 			return fmt.Errorf("%s waits elsewhere", s.claim.owner)
 		}
-		queues = queues || !s.converts
-		if queues && s.converts {
+		queues = queues || !s.upgrades
+		if queues && s.upgrades {
 			return fmt.Errorf("the conversion of %s stands behind another waiter", s.claim.owner)
 		}
 		if !s.mode.waitsFor(n.held(s), waiting.present) {

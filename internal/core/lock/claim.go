@@ -115,10 +115,10 @@ func (c *claim) holds(key string) *slot {
 	return nil
 }
 
-// lacks returns the mode that the transaction must request to get the lock s, given the locks that it already holds.
-// needed is false if its locks on the key or the key's ancestors already cover s. converts is true if the transaction
+// missingMode returns the mode that the transaction must request to get the lock s, given the locks that it already holds.
+// needed is false if its locks on the key or the key's ancestors already cover s. upgrades is true if the transaction
 // already holds the key, so that the request is a lock upgrade.
-func (c *claim) lacks(s *slot) (mode Mode, converts, needed bool) {
+func (c *claim) missingMode(s *slot) (mode Mode, upgrades, needed bool) {
 	cover, covered := IS, false
 	for up, ok := parent(s.key); ok; up, ok = parent(up) {
 		if h := c.holds(up); h != nil {
@@ -144,7 +144,7 @@ func (c *claim) lacks(s *slot) (mode Mode, converts, needed bool) {
 	return mode, true, mode != h.mode || guessed
 }
 
-// newPart creates one slot for each lock in set, which must be a result of Fold.
+// newPart creates one slot for each lock in set, which must be a result of Normalize.
 func (c *claim) newPart(set []Need) part {
 	p := part{slots: make([]slot, len(set))}
 	for i, n := range set {

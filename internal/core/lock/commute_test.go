@@ -19,12 +19,12 @@ func TestCommuteConflictsWithEverythingButItself(t *testing.T) {
 				return overlap(h.Key, r.Key) && (h.Mode != S || r.Mode != S) && (h != r || h.Mode != C)
 			})
 			whole, steps := NewTable(), NewTable()
-			whole.Claim(txnid.Floor(1), 1, Fold(held))
+			whole.Claim(txnid.Floor(1), 1, Normalize(held))
 			for _, h := range held {
-				steps.Extend(txnid.Floor(1), 1, Fold([]Need{h}))
+				steps.Extend(txnid.Floor(1), 1, Normalize([]Need{h}))
 			}
 			for _, table := range []*Table{whole, steps} {
-				if got := table.Claim(txnid.Floor(2), 2, Fold([]Need{r})); got != want {
+				if got := table.Claim(txnid.Floor(2), 2, Normalize([]Need{r})); got != want {
 					t.Fatalf("%v beside %v: granted = %t, want %t\n%s", r, held, got, want, table)
 				}
 			}
@@ -37,7 +37,7 @@ func TestReaderOfHotKeyDoesNotStarve(t *testing.T) {
 	table := NewTable()
 	table.WoundWait()
 	claim := func(age uint64, mode Mode) bool {
-		return table.Claim(txnid.Floor(age), age, Fold([]Need{{"bank/1", mode}}))
+		return table.Claim(txnid.Floor(age), age, Normalize([]Need{{"bank/1", mode}}))
 	}
 	for i := range uint64(holders) {
 		if !claim(i, C) {

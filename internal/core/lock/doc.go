@@ -2,18 +2,18 @@
 // The table is replicated state, so it is deterministic: it uses no clock, goroutine or map iteration order.
 // The same calls produce equal tables, and equal tables produce byte-identical snapshots.
 //
-//	needs --Fold--> set --Claim---> node 1 --> node 2 --> ... --> granted
-//	                    --Extend--> |   ^
-//	                    conflicting |   | the head of the queue is served
-//	                                v   | (direct hand-off)
-//	                              queue of the node
-//	                                    ^
-//	       Release (one service), Drop -+-> woken: the owners now granted
+//	needs --Normalize--> set --Claim---> node 1 --> node 2 --> ... --> granted
+//	                         --Extend--> |   ^
+//	                         conflicting |   | the head of the queue is served
+//	                                     v   | (direct hand-off)
+//	                                   queue of the node
+//	                                         ^
+//	            Release (one service), Drop -+-> woken: the owners now granted
 //
 // Keys form a tree, and a "node" in this package is a node of that tree. The key "service/a/b" is locked in mode S, U,
 // X or C, and its ancestors "service/a" and "service" in the matching intention mode (see Mode). A claim is the locks
 // that one transaction, the claim's owner, holds or has requested in this table. A claim acquires the nodes of its lock
-// set (see Fold) one at a time, in byte order of their paths, and has at most one outstanding request.
+// set (see Normalize) one at a time, in byte order of their paths, and has at most one outstanding request.
 //
 // A one-shot transaction requests all its locks at once. An interactive transaction extends its claim with each step;
 // the code says that the claim has "grown". A step requests only what the claim's locks on the node or its ancestors do

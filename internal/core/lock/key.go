@@ -100,7 +100,7 @@ func CheckKey(key string) error {
 // plain spaces, and each segment is trimmed. If the result is not a valid key, for example because a segment
 // became empty, Visible returns key unchanged.
 func Visible(key string) string {
-	if !hasUnseen(key) {
+	if !hasInvisible(key) {
 		return key
 	}
 	segments := strings.Split(key, "/")
@@ -109,7 +109,7 @@ func Visible(key string) string {
 			switch {
 			case unicode.IsSpace(r):
 				return ' '
-			case unicode.In(r, unseen...):
+			case unicode.In(r, invisibleRanges...):
 				return -1
 			}
 			return r
@@ -122,16 +122,16 @@ func Visible(key string) string {
 	return seen
 }
 
-var unseen = []*unicode.RangeTable{unicode.Cf, unicode.Other_Default_Ignorable_Code_Point, unicode.Variation_Selector}
+var invisibleRanges = []*unicode.RangeTable{unicode.Cf, unicode.Other_Default_Ignorable_Code_Point, unicode.Variation_Selector}
 
-// hasUnseen reports whether key has invisible characters or white space that Visible may change. It is false for nearly
+// hasInvisible reports whether key has invisible characters or white space that Visible may change. It is false for nearly
 // every key.
-func hasUnseen(key string) bool {
+func hasInvisible(key string) bool {
 	for i := 0; i < len(key); i++ {
 		switch c := key[i]; {
 		case c >= utf8.RuneSelf:
 			r, size := utf8.DecodeRuneInString(key[i:])
-			if unicode.IsSpace(r) || unicode.In(r, unseen...) {
+			if unicode.IsSpace(r) || unicode.In(r, invisibleRanges...) {
 				return true
 			}
 			i += size - 1

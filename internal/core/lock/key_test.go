@@ -89,9 +89,9 @@ func FuzzCheckKey(f *testing.F) {
 			t.Fatalf("CheckKey(%q) = %v, want good %v", key, err, good)
 		}
 		if good {
-			set := Fold([]Need{{Key: "s/" + key, Mode: X}})
+			set := Normalize([]Need{{Key: "s/" + key, Mode: X}})
 			if len(set) != 2+strings.Count(key, "/") || Service(set[len(set)-1].Key) != "s" {
-				t.Fatalf("Fold of %q: %v", key, set)
+				t.Fatalf("Normalize of %q: %v", key, set)
 			}
 		}
 	})

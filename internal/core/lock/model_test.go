@@ -97,9 +97,9 @@ func (m *model) inTheWay(c *modelClaim, key string, mode Mode, ahead []*modelSlo
 	return ids
 }
 
-// lacks returns the mode that an extended claim must still request, given the locks that it
+// missingMode returns the mode that an extended claim must still request, given the locks that it
 // holds.
-func (m *model) lacks(c *modelClaim, need Need) (mode Mode, converts, needed bool) {
+func (m *model) missingMode(c *modelClaim, need Need) (mode Mode, upgrades, needed bool) {
 	cover := IS
 	mode = need.Mode
 	own := -1
@@ -126,16 +126,16 @@ func (m *model) lacks(c *modelClaim, need Need) (mode Mode, converts, needed boo
 
 func (m *model) run(c *modelClaim) {
 	for ; c.next < len(c.set); c.next++ {
-		need, converts := c.set[c.next], false
+		need, upgrades := c.set[c.next], false
 		if c.steps > 0 {
 			var needed bool
-			if need.Mode, converts, needed = m.lacks(c, need); !needed {
+			if need.Mode, upgrades, needed = m.missingMode(c, need); !needed {
 				continue
 			}
 		}
 		q := m.queues[need.Key]
 		at := 0
-		if converts {
+		if upgrades {
 			for at < len(q) && q[at].converts && !c.older(q[at].c) {
 				at++
 			}
@@ -148,7 +148,7 @@ func (m *model) run(c *modelClaim) {
 				}
 			}
 		}
-		s := &modelSlot{c: c, mode: need.Mode, converts: converts}
+		s := &modelSlot{c: c, mode: need.Mode, converts: upgrades}
 		if len(m.inTheWay(c, need.Key, need.Mode, q[:at])) > 0 {
 			c.wants = need.Mode
 			m.queues[need.Key] = slices.Insert(q, at, s)
@@ -561,7 +561,7 @@ func modelled(t *testing.T, cycles, wounds *int) {
 				if w.aging {
 					at = uint64(1000 - i) // each claim is older than the previous one
 				}
-				set := Fold(needs)
+				set := Normalize(needs)
 				if i := rapid.IntRange(0, 2*len(owners)).Draw(t, "grow"); w.steps && i < len(owners) && table.Granted(owners[i]) && may(owners[i]) {
 					if got, want := table.Extend(owners[i], 0, set), m.extend(owners[i], 0, set); got != want {
 						t.Fatalf("extension of %s by %v granted %v, model %v", owners[i], set, got, want)
@@ -652,11 +652,11 @@ func TestRestoredTableBehavesLikeTheOriginal(t *testing.T) {
 			for _, table := range tables {
 				switch {
 				case grow && table.Granted(owner):
-					answers = append(answers, fmt.Sprint(table.Extend(owner, age, Fold([]Need{need}))))
+					answers = append(answers, fmt.Sprint(table.Extend(owner, age, Normalize([]Need{need}))))
 				case grow && table.Has(owner):
 					answers = append(answers, fmt.Sprint(table.Abandon(owner, nil)))
 				case !table.Has(owner):
-					answers = append(answers, fmt.Sprint(table.Claim(owner, age, Fold([]Need{need, {Key: "c/x", Mode: X}}))))
+					answers = append(answers, fmt.Sprint(table.Claim(owner, age, Normalize([]Need{need, {Key: "c/x", Mode: X}}))))
 				case drop || !table.Granted(owner):
 					answers = append(answers, fmt.Sprint(table.Drop(owner, nil)))
 				default:

@@ -3,7 +3,7 @@ package lock
 import "github.com/assent-tx/assent/internal/protocol/txnid"
 
 // Needs returns the locks that an owner holds, and the locks that it has requested but does not hold yet. Neither list
-// is normalized by Fold.
+// is normalized by Normalize.
 func (t *Table) Needs(owner txnid.ID) (held, pending []Need) {
 	c := t.claims[owner]
 	if c == nil {

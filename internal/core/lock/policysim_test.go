@@ -46,7 +46,7 @@ func draw(r *rand.Rand, w contention.Workload, client int) plan {
 		}
 		work := uint64(0)
 		if drawn.Once {
-			set = Fold(set)
+			set = Normalize(set)
 		} else {
 			work = about(r, stepWorkUs)
 		}

@@ -115,8 +115,8 @@ func (t *plain) ask(owner txnid.ID, at uint64, set []Need) bool {
 func (t *plain) advance(c *plainClaim) bool {
 	for ; len(c.todo) > 0; c.todo = c.todo[1:] {
 		need := c.todo[0]
-		own, converts := c.held[need.Key]
-		if converts {
+		own, upgrades := c.held[need.Key]
+		if upgrades {
 			if need.Mode = Join(own, need.Mode); need.Mode == own {
 				continue
 			}
@@ -126,16 +126,16 @@ func (t *plain) advance(c *plainClaim) bool {
 			n = &plainNode{}
 			t.nodes[need.Key] = n
 		}
-		s := &plainSlot{c: c, mode: need.Mode, converts: converts}
+		s := &plainSlot{c: c, mode: need.Mode, converts: upgrades}
 		at := len(n.queue)
 		for at > 0 && t.passes(s, n.queue[at-1]) {
 			at--
-			if !s.converts && !mutual(s.mode, n.queue[at].mode) {
+			if !s.converts && !mutuallyCompatible(s.mode, n.queue[at].mode) {
 				n.queue[at].overtaken++
 			}
 		}
 		n.queue = slices.Insert(n.queue, at, s)
-		if converts {
+		if upgrades {
 			t.woundChecks = append(t.woundChecks, plainLook{c, need.Key})
 		}
 		if len(n.inTheWay(s)) > 0 {
@@ -158,7 +158,7 @@ func (t *plain) passes(s, w *plainSlot) bool {
 	case t.policy == fifo || !s.c.older(w.c):
 		return false
 	}
-	return t.policy == woundWait || w.overtaken < maxOvertakes || mutual(s.mode, w.mode)
+	return t.policy == woundWait || w.overtaken < maxOvertakes || mutuallyCompatible(s.mode, w.mode)
 }
 
 // inTheWay returns a queued slot's blockers: first the holders, then the waiters ahead of it,
@@ -170,7 +170,7 @@ func (n *plainNode) inTheWay(s *plainSlot) (list []*plainClaim) {
 		}
 	}
 	for i := slices.Index(n.queue, s) - 1; i >= 0; i-- {
-		if !mutual(s.mode, n.queue[i].mode) {
+		if !mutuallyCompatible(s.mode, n.queue[i].mode) {
 			list = append(list, n.queue[i].c)
 		}
 	}

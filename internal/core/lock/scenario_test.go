@@ -16,7 +16,7 @@ import (
 // TestScenarios runs testdata/scenario/*; `go test -run Scenarios -rewrite` updates the expected
 // output. Owners are t1, t2, ...; the table's invariants are checked after each command.
 //
-//	claim t1 at=10        folds and claims the needs below it, one "MODE key" per line
+//	claim t1 at=10        normalizes and claims the needs below it, one "MODE key" per line
 //	extend t1 at=10       like claim, for a later step
 //	abandon t1            cancels t1's wait, and prints the owners that woke
 //	cycle                 prints the next deadlock and its victim
@@ -29,7 +29,7 @@ import (
 //	drop t1               removes t1's claim, and prints the owners that woke
 //	waiting t1 [max=N]    prints the lock that t1 waits for, and up to N blockers (default 8)
 //	contended t1 bank     reports whether any claim waits for t1's locks in the service
-//	fold                  prints the folded needs
+//	normalize             prints the normalized needs
 //	print                 prints the whole table
 //	snapshot-restore      replaces the table with one restored from its snapshot
 func TestScenarios(t *testing.T) {
@@ -56,7 +56,7 @@ func TestScenarios(t *testing.T) {
 						set = append(set, Need{Key: key, Mode: m})
 					}
 				}
-				return Fold(set)
+				return Normalize(set)
 			}
 			woke := func(ids []txnid.ID) string {
 				if len(ids) == 0 {
@@ -149,7 +149,7 @@ func TestScenarios(t *testing.T) {
 				out = names.Replace(fmt.Sprintf("%s %s behind %v\n", need.Mode, need.Key, blockers))
 			case "contended":
 				out = fmt.Sprintln(table.Contended(owner(), d.CmdArgs[1].Key))
-			case "fold":
+			case "normalize":
 				for _, n := range needs() {
 					out += fmt.Sprintf("%-3s %s\n", n.Mode, n.Key)
 				}

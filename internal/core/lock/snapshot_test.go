@@ -15,15 +15,15 @@ import (
 func sample() *Table {
 	t := NewTable()
 	id := func(n uint64) txnid.ID { return txnid.Floor(n) }
-	t.Claim(id(1), 10, Fold([]Need{{"a/x", X}, {"c/x", S}}))
-	t.Claim(id(2), 30, Fold([]Need{{"a/x", X}, {"a/y", S}, {"c/x", S}}))
-	t.Claim(id(3), 20, Fold([]Need{{"a/x", S}, {"a-b/x", X}}))
-	t.Claim(id(4), 25, Fold([]Need{{"c", S}}))
-	t.Claim(id(5), 40, Fold([]Need{{"d/y", X}}))
+	t.Claim(id(1), 10, Normalize([]Need{{"a/x", X}, {"c/x", S}}))
+	t.Claim(id(2), 30, Normalize([]Need{{"a/x", X}, {"a/y", S}, {"c/x", S}}))
+	t.Claim(id(3), 20, Normalize([]Need{{"a/x", S}, {"a-b/x", X}}))
+	t.Claim(id(4), 25, Normalize([]Need{{"c", S}}))
+	t.Claim(id(5), 40, Normalize([]Need{{"d/y", X}}))
 	t.Release(id(5), "d", nil)
-	t.Claim(id(6), 50, Fold([]Need{{"d/x", X}, {"e", IX}}))
+	t.Claim(id(6), 50, Normalize([]Need{{"d/x", X}, {"e", IX}}))
 	t.Release(id(6), "d", nil)
-	t.Claim(id(7), 60, Fold([]Need{{"c/x", X}}))
+	t.Claim(id(7), 60, Normalize([]Need{{"c/x", X}}))
 	return t
 }
 
@@ -32,16 +32,16 @@ func sample() *Table {
 func grown() *Table {
 	t := NewTable()
 	id := func(n uint64) txnid.ID { return txnid.Floor(n) }
-	t.Extend(id(1), 10, Fold([]Need{{"a/x", S}, {"c", S}}))
-	t.Extend(id(2), 20, Fold([]Need{{"a/x", S}}))
-	t.Extend(id(3), 30, Fold([]Need{{"a/y", U}}))
-	t.Claim(id(4), 15, Fold([]Need{{"a/x", X}, {"d/z", X}}))
-	t.Extend(id(1), 10, Fold([]Need{{"c/1", X}}))
-	t.Extend(id(2), 20, Fold([]Need{{"a/x", X}, {"e/1", S}}))
-	t.Extend(id(5), 50, Fold([]Need{{"a/y", S}}))
+	t.Extend(id(1), 10, Normalize([]Need{{"a/x", S}, {"c", S}}))
+	t.Extend(id(2), 20, Normalize([]Need{{"a/x", S}}))
+	t.Extend(id(3), 30, Normalize([]Need{{"a/y", U}}))
+	t.Claim(id(4), 15, Normalize([]Need{{"a/x", X}, {"d/z", X}}))
+	t.Extend(id(1), 10, Normalize([]Need{{"c/1", X}}))
+	t.Extend(id(2), 20, Normalize([]Need{{"a/x", X}, {"e/1", S}}))
+	t.Extend(id(5), 50, Normalize([]Need{{"a/y", S}}))
 	t.Abandon(id(5), nil)
-	t.Extend(id(5), 50, Fold([]Need{{"e", S}}))
-	t.Extend(id(3), 30, Fold([]Need{{"a/y", X}, {"e/1", X}}))
+	t.Extend(id(5), 50, Normalize([]Need{{"e", S}}))
+	t.Extend(id(3), 30, Normalize([]Need{{"a/y", X}, {"e/1", X}}))
 	return t
 }
 
@@ -196,11 +196,11 @@ func TestBrokenInvariantsPanic(t *testing.T) {
 		"second claim":             func(tb *Table) { tb.Claim(txnid.Floor(1), 1, nil) },
 		"order":                    func(tb *Table) { tb.Claim(txnid.Floor(99), 1, []Need{{"b", X}, {"a", X}}) },
 		"a key twice":              func(tb *Table) { tb.Claim(txnid.Floor(99), 1, []Need{{"a", IX}, {"a", X}}) },
-		"not folded":               func(tb *Table) { tb.Claim(txnid.Floor(99), 1, []Need{{"a/b", X}}) },
+		"not normalized":           func(tb *Table) { tb.Claim(txnid.Floor(99), 1, []Need{{"a/b", X}}) },
 		"no key":                   func(tb *Table) { tb.Claim(txnid.Floor(99), 1, []Need{{"", X}}) },
 		"no such mode":             func(tb *Table) { tb.Claim(txnid.Floor(99), 1, []Need{{"a", modes}}) },
 		"release while it waits":   func(tb *Table) { tb.Release(txnid.Floor(2), "a", nil) },
-		"extension while it waits": func(tb *Table) { tb.Extend(txnid.Floor(2), 30, Fold([]Need{{"z", S}})) },
+		"extension while it waits": func(tb *Table) { tb.Extend(txnid.Floor(2), 30, Normalize([]Need{{"z", S}})) },
 		"extension out of order":   func(tb *Table) { tb.Extend(txnid.Floor(1), 10, []Need{{"b", X}, {"a", X}}) },
 		"restart without a claim":  func(tb *Table) { tb.Restart(txnid.Floor(99), nil) },
 	} {
@@ -256,8 +256,8 @@ func TestCheckDetectsBrokenInvariants(t *testing.T) {
 		"count of extended claims": func(tb *Table) { tb.extendedClaims-- },
 		"known nodes":              func(tb *Table) { delete(tb.claims[one].grown.held, "c/1") },
 		"known node of another":    func(tb *Table) { tb.claims[one].grown.held["c/1"] = tb.claims[one].grown.held["c"] },
-		"no conversion":            func(tb *Table) { tb.nodes["a/x"].queue.head.converts = false },
-		"converts an unheld lock":  func(tb *Table) { tb.nodes["a/x"].queue.tail.converts = true },
+		"no conversion":            func(tb *Table) { tb.nodes["a/x"].queue.head.upgrades = false },
+		"converts an unheld lock":  func(tb *Table) { tb.nodes["a/x"].queue.tail.upgrades = true },
 		"conversion queued last":   func(tb *Table) { n := tb.nodes["a/x"]; s := n.queue.head; n.dequeue(s); n.enqueue(n.queue.tail, s) },
 		"extended while waiting":   func(tb *Table) { c := tb.claims[txnid.Floor(2)]; c.grown.parts = append(c.grown.parts, &part{}) },
 		"holder beside another":    func(tb *Table) { tb.nodes["c"].holders.head.mode = IS },

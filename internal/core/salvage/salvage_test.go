@@ -56,14 +56,14 @@ func TestSplitEndsAtTheLastEntryThatALeaderHasApplied(t *testing.T) {
 	id := txnid.New(startMs, [10]byte{9: 1})
 	beginWith := func(act *txn.Action) []byte {
 		return txn.AppendBegin(nil, &txn.Begin{ID: id, TimeoutMs: 1000, Branches: []txn.BeginBranch{
-			{Service: "bank", Generation: 1, Ops: [][]byte{[]byte("1")}, Act: act},
+			{Service: "bank", Generation: 1, Ops: [][]byte{[]byte("1")}, Action: act},
 		}})
 	}
 	begin, saga := beginWith(nil), beginWith(&txn.Action{Name: "charge", Kind: txn.Undoable})
 	message := beginWith(&txn.Action{Name: "send", Kind: txn.Retriable})
 	commit := txn.AppendCommit(nil, txn.Commit{ID: id, Enlisted: 1, Yes: []uint32{0}})
 	abort := txn.AppendAbort(nil, txn.AbortCmd{ID: id, Reason: reason.Timeout})
-	ack, acted := txn.AppendAck(nil, txn.Ack{ID: id, Fate: txn.FateDone}), txn.AppendActed(nil, &txn.Acted{ID: id})
+	ack, acted := txn.AppendAck(nil, txn.Ack{ID: id, Status: txn.BranchDone}), txn.AppendActed(nil, &txn.Acted{ID: id})
 	for name, c := range map[string]struct {
 		log          []txn.LogEntry
 		quorum, want uint64

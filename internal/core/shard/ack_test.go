@@ -15,8 +15,8 @@ func TestAckWaitsUnlessItReleasesForeignLocks(t *testing.T) {
 			ID: id, TimeoutMs: 60_000, Locks: exclusive("here/a"), Foreign: []txn.LockPart{{Shard: 1, Needs: exclusive("there/a")}},
 			Branches: []txn.BeginBranch{{Service: "here", Generation: 1, Ops: [][]byte{{'1'}}}, {Service: "there", Generation: 1, Ops: [][]byte{{'1'}}}},
 		})})
-		respond := func(c Call, answer AnswerKind) {
-			d.step(&CallDone{ID: id, Branch: c.Branch, Phase: c.Phase, Attempt: c.Attempt, Term: c.Term, Generation: 1, Answer: answer})
+		respond := func(c Call, answer ResponseKind) {
+			d.step(&CallDone{ID: id, Branch: c.Branch, Phase: c.Phase, Attempt: c.Attempt, Term: c.Term, Generation: 1, Response: answer})
 		}
 		d.all()
 		d.step(&Message{Kind: MessageGranted, From: 1, ID: id, Request: 1, Token: 1})

@@ -132,7 +132,7 @@ func TestLateResponseContradictsSettlement(t *testing.T) {
 		"answer t1 0 done; settle t1 0 rolled_back force; resolve t1; answer t1 0 ok": false,
 	} {
 		p := newPlay(t, scenarioDefaults()).do("%s", aborted+story)
-		if got := p.sh.State().Get(testID(1)); got.Branches[0].Settled.Denied != hazard || got.NeedsOperator() != hazard {
+		if got := p.sh.State().Get(testID(1)); got.Branches[0].Settled.Contradicted != hazard || got.NeedsOperator() != hazard {
 			t.Errorf("%s:\n%s", story, p.sh)
 		}
 		p.do("crash snapshot; lead; crash")
@@ -231,7 +231,7 @@ func TestStartedSagaIsWoundedOnlyWhileWaitingForALock(t *testing.T) {
 		p.askElsewhere(1, "a/k")
 		p.succeed(0, txn.AppendLocked(nil, txn.Locked{ID: testID(1), Shard: 1, Request: 1, Token: 1}))
 		p.do("enlist t1 2 undoable=a now; answer t1 0 done")
-		woundRequest := &Message{Kind: MessageGiveWay, From: 1, ID: testID(1), Request: 1, Service: "a", Key: "a/k", Mode: "X"}
+		woundRequest := &Message{Kind: MessageYieldRequest, From: 1, ID: testID(1), Request: 1, Service: "a", Key: "a/k", Mode: "X"}
 		p.step(woundRequest)
 		p.lacks("ABORT")
 		p.askElsewhere(3, "a/l")
@@ -253,7 +253,7 @@ func twoShards() Config {
 
 // askElsewhere makes t1 request a key at shard 1.
 func (p play) askElsewhere(step uint32, key string) play {
-	c := txn.Enlist{ID: testID(1), Step: step, Foreign: []txn.LockPart{{Shard: 1, Needs: lock.Fold([]lock.Need{{Key: key, Mode: lock.X}})}}}
+	c := txn.Enlist{ID: testID(1), Step: step, Foreign: []txn.LockPart{{Shard: 1, Needs: lock.Normalize([]lock.Need{{Key: key, Mode: lock.X}})}}}
 	p.token++
 	p.step(&Enlist{Token: p.token, ID: c.ID, Step: step, Enlist: txn.AppendEnlist(nil, &c)})
 	return p.do("commit")
@@ -266,7 +266,7 @@ func TestOpenCheckDoesNotHoldBackParticipantCleanup(t *testing.T) {
 	p.do("open t1 check=a; rollback t9; after 90000000; after 90000000")
 	for range 2 {
 		st := p.sh.State()
-		if prepared, acts := st.ForgottenAt("b"), st.ForgottenActions("b"); !testID(9).Less(prepared) || acts != testID(1) {
+		if prepared, acts := st.ForgottenBelowAt("b"), st.ForgottenActions("b"); !testID(9).Less(prepared) || acts != testID(1) {
 			t.Fatalf("forgotten below %s, of actions below %s", prepared, acts)
 		}
 		p.do("crash snapshot")

@@ -38,12 +38,12 @@ func BenchmarkTransaction(b *testing.B) {
 		}
 		entries = nil
 	}
-	answer := func(kind AnswerKind) {
+	answer := func(kind ResponseKind) {
 		asked := calls
 		calls = nil
 		for i := range asked {
 			c := &asked[i]
-			s.Step(now, &CallDone{ID: c.ID, Branch: c.Branch, Phase: c.Phase, Attempt: c.Attempt, Term: 1, Answer: kind})
+			s.Step(now, &CallDone{ID: c.ID, Branch: c.Branch, Phase: c.Phase, Attempt: c.Attempt, Term: 1, Response: kind})
 		}
 		act()
 		commit()
@@ -68,7 +68,7 @@ func BenchmarkTransaction(b *testing.B) {
 			cmd := txn.AppendBegin(nil, &txn.Begin{
 				ID: id, TimeoutMs: 5000,
 				Branches: []txn.BeginBranch{{Service: "a", Generation: 1, Ops: ops}, {Service: "b", Generation: 1, Ops: ops}},
-				Locks:    lock.Fold([]lock.Need{{Key: "a/" + key, Mode: lock.X}, {Key: "b/" + key, Mode: lock.X}}),
+				Locks:    lock.Normalize([]lock.Need{{Key: "a/" + key, Mode: lock.X}, {Key: "b/" + key, Mode: lock.X}}),
 			})
 			begins[i] = &Submit{Token: Token(done + i + 1), ID: id, Begin: cmd, Wait: WaitCompleted}
 		}

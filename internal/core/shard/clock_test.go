@@ -111,7 +111,7 @@ func TestClockCorrectionRejectsNoTransaction(t *testing.T) {
 			if _, err := c.end(at); err != nil {
 				t.Fatalf("%s, second %d: %v", who, i, err)
 			}
-			if kept := c.s.State().Done() + c.s.State().Aside(); kept > 1000 {
+			if kept := c.s.State().Done() + c.s.State().Deferred(); kept > 1000 {
 				t.Fatalf("%s, second %d: %d outcomes are kept, the limit is 200", who, i, kept)
 			}
 		}
@@ -181,8 +181,8 @@ func TestFutureIDsDoNotEvictOutcomes(t *testing.T) {
 		t.Errorf("%d are kept, the limit is 500", done)
 	}
 	c.passes(70 * secondMs)
-	if c.do(&Tick{}); c.s.State().Aside() > 0 {
-		t.Errorf("%d outcomes are still set aside after the clock reached their ids", c.s.State().Aside())
+	if c.do(&Tick{}); c.s.State().Deferred() > 0 {
+		t.Errorf("%d outcomes are still set aside after the clock reached their ids", c.s.State().Deferred())
 	}
 }
 
@@ -197,7 +197,7 @@ func TestForgettingDrainsBacklogInBatches(t *testing.T) {
 		c.passes(secondMs)
 		c.do(&Tick{})
 	}
-	if done := c.s.State().Done() + c.s.State().Aside(); done > 0 || c.forgets != n/txn.ForgetStep {
+	if done := c.s.State().Done() + c.s.State().Deferred(); done > 0 || c.forgets != n/txn.ForgetStep {
 		t.Errorf("%d of %d are left after %d FORGETs", done, n, c.forgets)
 	}
 }

@@ -16,7 +16,7 @@ func TestCommuteWaitsForItsLevel(t *testing.T) {
 	d.all()
 	send := func(token Token) (rejected *reason.Error, claimed bool) {
 		d.step(&PutService{Token: token, Service: &txn.Service{Name: "bank"}, Level: txn.LevelCommute})
-		d.step(&Message{Kind: MessageAsk, From: 1, ID: id, Request: 1, Needs: []lock.Need{{Key: "bank", Mode: lock.C}}})
+		d.step(&Message{Kind: MessageLockRequest, From: 1, ID: id, Request: 1, Needs: []lock.Need{{Key: "bank", Mode: lock.C}}})
 		d.all()
 		return d.answered(token).Err, d.s.State().ForeignClaim(id) != nil
 	}

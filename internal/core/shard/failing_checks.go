@@ -50,7 +50,7 @@ func (f *failingChecks) hanging(nowUs int64) bool {
 
 // noteLocalCheck records the outcome of a call that asked whether a client has committed locally.
 func (f *failingChecks) noteLocalCheck(ev *CallDone, nowUs int64) {
-	switch _, definite := localOutcomes[ev.Answer]; {
+	switch _, definite := localOutcomes[ev.Response]; {
 	case definite, ev.StillOpen:
 		f.outage.Responded(nowUs)
 		f.silentUs = nowUs
@@ -98,6 +98,6 @@ func (f *failingChecks) remove(id txnid.ID) {
 }
 
 func (r *run) isCheck(i int) bool {
-	a := r.t.Branches[i].Act
+	a := r.t.Branches[i].Action
 	return a != nil && a.Kind == txn.Check
 }

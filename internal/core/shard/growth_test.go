@@ -20,7 +20,7 @@ func allocatedBy(f func()) float64 {
 // The cost of adding to a collection, and of loading it again, must not depend on its size.
 func TestCollectionsGrowLinearly(t *testing.T) {
 	act := func(kind txn.ActionKind, delayMs uint64) txn.BeginBranch {
-		return txn.BeginBranch{Service: "m", Generation: 1, Ops: [][]byte{[]byte("1")}, Act: &txn.Action{Name: "act", Kind: kind, DelayMs: delayMs}}
+		return txn.BeginBranch{Service: "m", Generation: 1, Ops: [][]byte{[]byte("1")}, Action: &txn.Action{Name: "act", Kind: kind, DelayMs: delayMs}}
 	}
 	submit := func(branches ...txn.BeginBranch) func(*mailer) {
 		return func(m *mailer) { m.submit(&txn.Begin{Branches: branches}) }
@@ -36,10 +36,10 @@ func TestCollectionsGrowLinearly(t *testing.T) {
 			m.step(&Rollback{ID: m.submit(&txn.Begin{Branches: []txn.BeginBranch{undoable, undoable}})})
 		},
 		"lock waiters": func(m *mailer) {
-			m.submit(&txn.Begin{Branches: []txn.BeginBranch{prepared}, Locks: lock.Fold([]lock.Need{{Key: "m/k", Mode: lock.X}})})
+			m.submit(&txn.Begin{Branches: []txn.BeginBranch{prepared}, Locks: lock.Normalize([]lock.Need{{Key: "m/k", Mode: lock.X}})})
 		},
 		"checks": func(m *mailer) {
-			c := txn.Open{ID: m.newID(), TimeoutMs: 60_000, IdleMs: 60_000, Check: &txn.CheckBack{Service: "m", Generation: 1, Action: "ask"}}
+			c := txn.Open{ID: m.newID(), TimeoutMs: 60_000, IdleMs: 60_000, Check: &txn.CheckAction{Service: "m", Generation: 1, Action: "ask"}}
 			m.step(&Submit{ID: c.ID, Begin: txn.AppendOpen(nil, &c), Wait: WaitNone})
 		},
 		"services": func(m *mailer) { m.step(&PutService{Service: &txn.Service{Name: m.newID().String()}}) },
@@ -69,10 +69,10 @@ func TestCollectionsGrowLinearly(t *testing.T) {
 // The leader's work for one response is linear in the number of the transaction's branches, not quadratic.
 func TestLongSagasGrowLinearly(t *testing.T) {
 	response := func(n int) float64 {
-		responses := []CallDone{{Answer: VoteYes}, {Answer: Executed, Results: [][]byte{nil}}, {Answer: Refused}, {Answer: Acknowledged}, {Answer: Acknowledged}}
+		responses := []CallDone{{Response: VoteYes}, {Response: Executed, Results: [][]byte{nil}}, {Response: Refused}, {Response: Acknowledged}, {Response: Acknowledged}}
 		m := newMailer(t, func(_ string, call int) (CallDone, int64) { return responses[call-1], 1 })
-		b := txn.Begin{Branches: slices.Repeat([]txn.BeginBranch{{Service: "m", Generation: 1, Ops: [][]byte{nil}, Act: &txn.Action{Kind: txn.Undoable, InOrder: true}}}, n)}
-		b.Branches[0].Act = nil
+		b := txn.Begin{Branches: slices.Repeat([]txn.BeginBranch{{Service: "m", Generation: 1, Ops: [][]byte{nil}, Action: &txn.Action{Kind: txn.Undoable, InOrder: true}}}, n)}
+		b.Branches[0].Action = nil
 		id := m.submit(&b)
 		bytes := allocatedBy(func() { m.run(100) })
 		if got := m.sh.State().Get(id).Status; got != txn.Aborted {

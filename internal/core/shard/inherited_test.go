@@ -6,7 +6,7 @@ func TestNewLeaderMarksTheCallsThatItTakesOver(t *testing.T) {
 	d := newSteady(t, 1)
 	old, fresh := d.id(1, 0, 1), d.id(2, 0, 1)
 	d.submit(old, nil, "silent")
-	d.step(&Follow{})
+	d.step(&StepDown{})
 	d.calls = nil
 	d.lead()
 	d.submit(fresh, nil, "silent")

@@ -51,7 +51,7 @@ func TestRetriedStepIsRecognizedAcrossVersions(t *testing.T) {
 	d.all()
 	written := d.s.State().Get(id).Steps[0].Digest
 	for token, also := range map[Token][32]byte{3: written, 4: {9}} {
-		d.step(&Enlist{Token: token, ID: id, Step: 1, Digest: [32]byte{8}, Also: also})
+		d.step(&Enlist{Token: token, ID: id, Step: 1, Digest: [32]byte{8}, AltDigest: also})
 		d.all()
 		rep := d.answered(token)
 		if rep == nil || (rep.Err == nil) != (also == written) || rep.Err == nil && !rep.View.Repeated {
@@ -70,7 +70,7 @@ func (d *drive) answered(token Token) *Reply {
 }
 
 func homedID(shard, shards uint32, n byte) txnid.ID {
-	return txnid.New(1_750_000_000_000+uint64(n), [10]byte{9: n}).At(shard, shards)
+	return txnid.New(1_750_000_000_000+uint64(n), [10]byte{9: n}).WithHome(shard, shards)
 }
 
 func exclusive(keys ...string) []lock.Need {
@@ -78,7 +78,7 @@ func exclusive(keys ...string) []lock.Need {
 	for _, key := range keys {
 		needs = append(needs, lock.Need{Key: key, Mode: lock.X})
 	}
-	return lock.Fold(needs)
+	return lock.Normalize(needs)
 }
 
 // sealing enlists one operation with a lock at shard 1 and requests the commit, leaving the
@@ -126,7 +126,7 @@ func TestSealedTransactionIsNotWounded(t *testing.T) {
 		id := homedID(0, 2, 2)
 		d.open(1, id, 600_000)
 		d.sealing(id)
-		d.step(&Message{Kind: MessageGiveWay, From: 1, ID: id, Request: 1, Text: "an older transaction needs it", Waiting: cycle})
+		d.step(&Message{Kind: MessageYieldRequest, From: 1, ID: id, Request: 1, Text: "an older transaction needs it", Waiting: cycle})
 		d.all()
 		if r := d.s.State().Get(id); r.Status != txn.Preparing {
 			t.Errorf("cycle %t: status = %s after the commit request, want preparing: %+v", cycle, r.Status, r.Abort)
@@ -141,7 +141,7 @@ func TestTimeoutStillFiresAfterAnIgnoredAbort(t *testing.T) {
 	id := homedID(0, 2, 2)
 	d.open(1, id, 1000)
 	d.sealing(id)
-	d.step(&Message{Kind: MessageGiveWay, From: 1, ID: id, Request: 1, Text: "an older transaction needs it"})
+	d.step(&Message{Kind: MessageYieldRequest, From: 1, ID: id, Request: 1, Text: "an older transaction needs it"})
 	d.nowUs += 1_100_000
 	d.step(&Tick{})
 	d.all()
@@ -167,7 +167,7 @@ func TestLostBranchCountsAsAOnePhaseRefusal(t *testing.T) {
 		if r == nil {
 			break
 		}
-		d.step(&CallDone{ID: id, Phase: PhasePrepare, Attempt: r.branches[0].attempt, Term: 1, Answer: Lost, Reason: "EXECUTION_LOST: gone"})
+		d.step(&CallDone{ID: id, Phase: PhasePrepare, Attempt: r.branches[0].attempt, Term: 1, Response: Lost, Reason: "EXECUTION_LOST: gone"})
 		d.all()
 	}
 	if r := d.s.State().Get(id); !r.Status.Decided() {
@@ -180,7 +180,7 @@ func TestObsoleteClaimsDoNotLeak(t *testing.T) {
 	d := leads(t, 2)
 	id, other := homedID(1, 2, 2), homedID(1, 2, 3)
 	ask := func(id txnid.ID, request uint32, key string) {
-		d.step(&Message{Kind: MessageAsk, From: 1, ID: id, Request: request, AgeMs: id.UnixMs(), Needs: exclusive(key)})
+		d.step(&Message{Kind: MessageLockRequest, From: 1, ID: id, Request: request, AgeMs: id.UnixMs(), Needs: exclusive(key)})
 	}
 	ask(id, 1, "s/a")
 	ask(other, 1, "s/a") // with a waiter, the release below is proposed immediately
@@ -202,7 +202,7 @@ func TestObsoleteClaimsDoNotLeak(t *testing.T) {
 func TestHolderDoesNotYieldToFormerWaiter(t *testing.T) {
 	d := leads(t, 2)
 	older, younger := homedID(0, 2, 1), homedID(1, 2, 2)
-	d.step(&Message{Kind: MessageAsk, From: 1, ID: younger, Request: 1, AgeMs: 1_750_000_000_500, Needs: exclusive("s/a")})
+	d.step(&Message{Kind: MessageLockRequest, From: 1, ID: younger, Request: 1, AgeMs: 1_750_000_000_500, Needs: exclusive("s/a")})
 	d.all()
 	b := txn.Begin{ID: older, TimeoutMs: 1000, Branches: []txn.BeginBranch{{Service: "s", Generation: 1, Ops: [][]byte{[]byte(`1`)}}}, Locks: exclusive("s/a")}
 	d.step(&Submit{Token: 1, ID: older, Begin: txn.AppendBegin(nil, &b), Locks: b.Locks, Wait: WaitDecided})
@@ -213,7 +213,7 @@ func TestHolderDoesNotYieldToFormerWaiter(t *testing.T) {
 		d.nowUs += 250_000
 		d.s.Step(d.time(), &Tick{})
 		for _, m := range d.s.Ready().Messages {
-			if m.Kind == MessageGiveWay {
+			if m.Kind == MessageYieldRequest {
 				t.Fatalf("unexpected request that %s yield: %s", m.ID, m.Text)
 			}
 		}
@@ -341,7 +341,7 @@ func TestStaleResponseFromSameTermIsIgnored(t *testing.T) {
 	if len(first) != 1 || len(first[0].Operations) != 2 {
 		t.Fatalf("calls = %+v, want one with two operations", first)
 	}
-	d.step(&CallDone{ID: id, Phase: PhaseExecute, Attempt: first[0].Attempt, Term: 1, Answer: Executed, Results: [][]byte{result("a"), result("b")}, Execution: "x"})
+	d.step(&CallDone{ID: id, Phase: PhaseExecute, Attempt: first[0].Attempt, Term: 1, Response: Executed, Results: [][]byte{result("a"), result("b")}, Execution: "x"})
 	if r := d.answered(2); r == nil || r.Err != nil {
 		t.Fatalf("step 1: %+v", r)
 	}
@@ -355,22 +355,22 @@ func TestStaleResponseFromSameTermIsIgnored(t *testing.T) {
 	}
 
 	// Step down and lead again in the same term, as the driver does in runner.proposalFailed.
-	d.step(&Follow{})
+	d.step(&StepDown{})
 	d.step(&Lead{Term: 1})
 	again := d.allCalls(1)
 	if !d.s.Leading() || len(again) != 1 || again[0].First != 0 || len(again[0].Operations) != 1 {
 		t.Fatalf("calls = %+v, want one with only the first operation", again)
 	}
-	again = d.calls(&CallDone{ID: id, Phase: PhaseExecute, Attempt: again[0].Attempt, Term: 1, Answer: Executed, Results: [][]byte{result("a")}, Execution: "x"})
+	again = d.calls(&CallDone{ID: id, Phase: PhaseExecute, Attempt: again[0].Attempt, Term: 1, Response: Executed, Results: [][]byte{result("a")}, Execution: "x"})
 	if len(again) != 1 || again[0].First != 1 {
 		t.Fatalf("calls = %+v, want one with First = 1", again)
 	}
 	// The delayed response arrives. It is for operation 3, "read c".
-	third := d.calls(&CallDone{ID: id, Phase: PhaseExecute, Attempt: late[0].Attempt, Term: 1, Answer: Executed, Results: [][]byte{result("c")}, Execution: "x"})
+	third := d.calls(&CallDone{ID: id, Phase: PhaseExecute, Attempt: late[0].Attempt, Term: 1, Response: Executed, Results: [][]byte{result("c")}, Execution: "x"})
 	// The response to the current call follows.
-	d.calls(&CallDone{ID: id, Phase: PhaseExecute, Attempt: again[0].Attempt, Term: 1, Answer: Executed, Results: [][]byte{result("b")}, Execution: "x"})
+	d.calls(&CallDone{ID: id, Phase: PhaseExecute, Attempt: again[0].Attempt, Term: 1, Response: Executed, Results: [][]byte{result("b")}, Execution: "x"})
 	for _, c := range third {
-		d.calls(&CallDone{ID: id, Phase: PhaseExecute, Attempt: c.Attempt, Term: 1, Answer: Executed, Results: [][]byte{result("c")}, Execution: "x"})
+		d.calls(&CallDone{ID: id, Phase: PhaseExecute, Attempt: c.Attempt, Term: 1, Response: Executed, Results: [][]byte{result("c")}, Execution: "x"})
 	}
 	// The client retries step 1, as it must after a leadership change.
 	d.enlist(4, &txn.Enlist{
@@ -399,7 +399,7 @@ func TestRequeuedWaiterInquiresAboutTheLockHolder(t *testing.T) {
 	}
 	d.step(&Submit{Token: 1, ID: id, Begin: txn.AppendBegin(nil, &b), Locks: b.Locks, Wait: WaitDecided})
 	d.all() // the transaction holds s/a, and waits for s/b at shard 1
-	d.step(&Message{Kind: MessageAsk, From: 1, ID: older, Request: 1, AgeMs: 1, Needs: exclusive("s/a")})
+	d.step(&Message{Kind: MessageLockRequest, From: 1, ID: older, Request: 1, AgeMs: 1, Needs: exclusive("s/a")})
 	d.all()
 	if c := d.s.State().ForeignClaim(older); c == nil || !c.Granted {
 		t.Fatalf("the older transaction's claim = %+v, want granted", c)
@@ -442,7 +442,7 @@ func TestExecuteLimitsOperationsPerCall(t *testing.T) {
 		step(n)
 		d.all()
 	}
-	next := d.calls(&CallDone{ID: id, Phase: PhaseExecute, Attempt: first[0].Attempt, Term: 1, Answer: Executed, Results: [][]byte{[]byte(`1`)}, Execution: "x"})
+	next := d.calls(&CallDone{ID: id, Phase: PhaseExecute, Attempt: first[0].Attempt, Term: 1, Response: Executed, Results: [][]byte{[]byte(`1`)}, Execution: "x"})
 	if n := len(next[0].Operations); n > 64 {
 		t.Errorf("execute has %d operations, want at most 64", n)
 	}
@@ -460,7 +460,7 @@ func TestStepResultsAreLimited(t *testing.T) {
 			Ops: []txn.EnlistOp{{Payload: []byte(`1`), Now: true}}, Locks: exclusive("s/a"),
 		})
 		c := d.allCalls(1)[0]
-		d.step(&CallDone{ID: id, Phase: PhaseExecute, Attempt: c.Attempt, Term: 1, Answer: Executed, Results: [][]byte{result}, Execution: "x"})
+		d.step(&CallDone{ID: id, Phase: PhaseExecute, Attempt: c.Attempt, Term: 1, Response: Executed, Results: [][]byte{result}, Execution: "x"})
 		d.all()
 	}
 	step(1, half)
@@ -481,18 +481,18 @@ func TestYieldingTransactionRequeuesDespiteAFullQueue(t *testing.T) {
 	d.s.cfg.MaxKeyWaiters = 1
 	younger, older := homedID(1, 2, 2), homedID(1, 2, 1)
 	ask := func(id txnid.ID, request uint32, age uint64) {
-		d.step(&Message{Kind: MessageAsk, From: 1, ID: id, Request: request, AgeMs: age, Whole: true, Needs: exclusive("s/a")})
+		d.step(&Message{Kind: MessageLockRequest, From: 1, ID: id, Request: request, AgeMs: age, Whole: true, Needs: exclusive("s/a")})
 		d.all()
 	}
 	ask(younger, 1, 2)
 	ask(older, 1, 1) // waits, so the younger one must yield
-	if c := d.s.State().ForeignClaim(younger); c == nil || !c.Granted || !c.AskedToGiveWay {
+	if c := d.s.State().ForeignClaim(younger); c == nil || !c.Granted || !c.YieldRequested {
 		t.Fatalf("claim = %+v, want Granted and AskedToGiveWay", c)
 	}
 	// The younger transaction's home has recorded YIELD, and requests the lock again.
-	d.s.Step(d.time(), &Message{Kind: MessageAsk, From: 1, ID: younger, Request: 2, AgeMs: 2, Whole: true, Needs: exclusive("s/a")})
+	d.s.Step(d.time(), &Message{Kind: MessageLockRequest, From: 1, ID: younger, Request: 2, AgeMs: 2, Whole: true, Needs: exclusive("s/a")})
 	for _, m := range d.s.Ready().Messages {
-		if m.Kind == MessageRefused {
+		if m.Kind == MessageRejected {
 			t.Errorf("%s was rejected after yielding, which aborts it: %s", m.ID, m.Text)
 		}
 	}
@@ -506,7 +506,7 @@ func TestYieldingTransactionRequeuesDespiteAFullQueue(t *testing.T) {
 // A full queue must not stop the key's holder from upgrading its update lock, or the queue
 // would never drain.
 func TestHolderUpgradesDespiteFullQueue(t *testing.T) {
-	update := lock.Fold([]lock.Need{{Key: "s/a", Mode: lock.U}})
+	update := lock.Normalize([]lock.Need{{Key: "s/a", Mode: lock.U}})
 	t.Run("at home", func(t *testing.T) {
 		d := leads(t, 1)
 		d.s.cfg.MaxKeyWaiters = 1
@@ -527,12 +527,12 @@ func TestHolderUpgradesDespiteFullQueue(t *testing.T) {
 		d := leads(t, 2)
 		d.s.cfg.MaxKeyWaiters = 1
 		holder, waiter := homedID(1, 2, 1), homedID(1, 2, 2)
-		d.step(&Message{Kind: MessageAsk, From: 1, ID: holder, Request: 1, AgeMs: 1, Needs: update})
-		d.step(&Message{Kind: MessageAsk, From: 1, ID: waiter, Request: 1, AgeMs: 2, Needs: update})
+		d.step(&Message{Kind: MessageLockRequest, From: 1, ID: holder, Request: 1, AgeMs: 1, Needs: update})
+		d.step(&Message{Kind: MessageLockRequest, From: 1, ID: waiter, Request: 1, AgeMs: 2, Needs: update})
 		d.all()
-		d.s.Step(d.time(), &Message{Kind: MessageAsk, From: 1, ID: holder, Request: 2, AgeMs: 1, Needs: exclusive("s/a")})
+		d.s.Step(d.time(), &Message{Kind: MessageLockRequest, From: 1, ID: holder, Request: 2, AgeMs: 1, Needs: exclusive("s/a")})
 		for _, m := range d.s.Ready().Messages {
-			if m.Kind == MessageRefused && m.ID == holder {
+			if m.Kind == MessageRejected && m.ID == holder {
 				t.Errorf("the holder was rejected, which aborts it: %s", m.Text)
 			}
 		}
@@ -570,9 +570,9 @@ func TestFullQueueAdmitsOlderTransaction(t *testing.T) {
 		d := leads(t, 2)
 		d.s.cfg.MaxKeyWaiters = 1
 		ask := func(n byte) {
-			d.s.Step(d.time(), &Message{Kind: MessageAsk, From: 1, ID: homedID(1, 2, n), Request: 1, AgeMs: uint64(n), Needs: exclusive("s/a")})
+			d.s.Step(d.time(), &Message{Kind: MessageLockRequest, From: 1, ID: homedID(1, 2, n), Request: 1, AgeMs: uint64(n), Needs: exclusive("s/a")})
 			for _, m := range d.s.Ready().Messages {
-				if refused := m.Kind == MessageRefused; refused != (n == 4) {
+				if refused := m.Kind == MessageRejected; refused != (n == 4) {
 					t.Errorf("%d: %+v", n, m)
 				}
 			}
@@ -582,7 +582,7 @@ func TestFullQueueAdmitsOlderTransaction(t *testing.T) {
 		for _, n := range []byte{2, 3, 4, 1} {
 			ask(n)
 		}
-		if c := d.s.State().ForeignClaim(homedID(1, 2, 2)); c == nil || !c.AskedToGiveWay {
+		if c := d.s.State().ForeignClaim(homedID(1, 2, 2)); c == nil || !c.YieldRequested {
 			t.Errorf("the holder's claim = %+v, want AskedToGiveWay", c)
 		}
 		if d.s.State().ForeignClaim(homedID(1, 2, 4)) != nil {

@@ -93,7 +93,7 @@ func (s *Shard) refillBacklog(shard uint32) {
 		s.queueLockRequest(s.st.Get(id), shard)
 	}
 	for _, id := range s.st.ForeignClaims() {
-		if id.Shard(s.cfg.Shards) == shard && s.st.ForeignClaim(id).AskedToGiveWay {
+		if id.Shard(s.cfg.Shards) == shard && s.st.ForeignClaim(id).YieldRequested {
 			s.addToBacklog(shard, resend{kind: resendYieldRequest, id: id})
 		}
 	}

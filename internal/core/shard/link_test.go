@@ -65,7 +65,7 @@ func TestMessagesToUnreachableShardAreBounded(t *testing.T) {
 			switch m := &messages[i]; m.Kind {
 			case MessageRelease:
 				d.hear(Message{Kind: MessageReleased, ID: m.ID, Service: m.Service, Waiting: m.Waiting})
-			case MessageAsk:
+			case MessageLockRequest:
 				if m.ID == id && asked == 0 {
 					asked = ms
 					d.hear(Message{Kind: MessageGranted, ID: id, Request: m.Request, Token: 1})
@@ -81,7 +81,7 @@ func TestMessagesToUnreachableShardAreBounded(t *testing.T) {
 // ask delivers a lock request from a transaction of shard 1.
 func (d *steady) ask(id txnid.ID, key string) {
 	d.t.Helper()
-	d.hear(Message{Kind: MessageAsk, ID: id, Request: 1, AgeMs: epochMs + uint64(d.nowUs/1000), Whole: true, Needs: lock.Fold([]lock.Need{{Key: key, Mode: lock.X}})})
+	d.hear(Message{Kind: MessageLockRequest, ID: id, Request: 1, AgeMs: epochMs + uint64(d.nowUs/1000), Whole: true, Needs: lock.Normalize([]lock.Need{{Key: key, Mode: lock.X}})})
 }
 
 // others simulates background load. Every second, it replaces the locks of `live` transactions of shard 1 with those of
@@ -206,7 +206,7 @@ func TestManyWaitersInquireOnce(t *testing.T) {
 func TestShortOutagesDoNotMultiplyYieldRequests(t *testing.T) {
 	d := newSteady(t, 2)
 	claim := func(n int, ageMs uint64) {
-		d.hear(Message{Kind: MessageAsk, ID: d.id(n, 1, 2), Request: 1, AgeMs: ageMs, Needs: lock.Fold([]lock.Need{{Key: "s/k", Mode: lock.X}})})
+		d.hear(Message{Kind: MessageLockRequest, ID: d.id(n, 1, 2), Request: 1, AgeMs: ageMs, Needs: lock.Normalize([]lock.Need{{Key: "s/k", Mode: lock.X}})})
 	}
 	claim(1, epochMs+1)
 	claim(2, epochMs)
@@ -219,7 +219,7 @@ func TestShortOutagesDoNotMultiplyYieldRequests(t *testing.T) {
 	}
 	clear(d.said)
 	d.pass(900)
-	if n := d.said[MessageGiveWay]; n < 4 || n > 5 {
+	if n := d.said[MessageYieldRequest]; n < 4 || n > 5 {
 		t.Errorf("%d yield requests in 900 ms, want 4 or 5", n)
 	}
 }

@@ -8,9 +8,9 @@ import (
 // DefaultTimeoutMs returns the timeout of a transaction that specifies none.
 func (s *Shard) DefaultTimeoutMs() uint32 { return s.cfg.DefaultTimeoutMs }
 
-// Listed is a transaction's entry in the index from which transactions are listed. The driver maintains that index
+// ListEntry is a transaction's entry in the index from which transactions are listed. The driver maintains that index
 // outside the shard, so that the shard's work for one page of results is proportional to the size of the page.
-type Listed struct {
+type ListEntry struct {
 	ID  txnid.ID
 	Txn *txn.Txn // nil if the transaction is forgotten
 
@@ -18,7 +18,7 @@ type Listed struct {
 	// transaction ends.
 	Status        txn.Status
 	NeedsOperator bool         // the transaction is listed among the hazards
-	Posted        bool         // the transaction has undelivered after-commit actions
+	InOutbox      bool         // the transaction has undelivered after-commit actions
 	Branches      []txn.Branch // only the service names may be read
 
 	// Unrecorded is true if Status shows the transaction as ended although its ACK records are not yet applied. The
@@ -26,21 +26,21 @@ type Listed struct {
 	Unrecorded bool
 }
 
-func listed(t *txn.Txn) Listed {
-	return Listed{ID: t.ID, Txn: t, Status: t.Status, NeedsOperator: t.NeedsOperator(), Posted: t.Posted(), Branches: t.Branches}
+func listEntryOf(t *txn.Txn) ListEntry {
+	return ListEntry{ID: t.ID, Txn: t, Status: t.Status, NeedsOperator: t.NeedsOperator(), InOutbox: t.InOutbox(), Branches: t.Branches}
 }
 
 // relist adds the transaction that an effect has changed to Ready.Listed. A log entry often has consecutive effects on
 // the same transaction, and then only the last update is kept.
 func (s *Shard) relist(e *txn.Effect) {
-	var l Listed
+	var l ListEntry
 	switch {
 	case e.Kind == txn.EffectForgotten:
 		l.ID = e.ID
 	case e.Txn == nil:
 		return
 	default:
-		l = listed(e.Txn)
+		l = listEntryOf(e.Txn)
 	}
 	if last := len(s.out.Listed) - 1; last >= 0 && s.out.Listed[last].ID == l.ID {
 		s.out.Listed[last] = l
@@ -52,19 +52,19 @@ func (s *Shard) relist(e *txn.Effect) {
 // relistEnded lists a transaction as ended before its ACKs are applied. If reported is false, it reverts the listing to
 // the recorded status instead.
 func (s *Shard) relistEnded(r *run, reported bool) {
-	l := listed(r.t)
+	l := listEntryOf(r.t)
 	l.Unrecorded = reported
 	if reported {
-		l.Status = r.end()
+		l.Status = r.finalStatus()
 	}
 	s.out.Listed = append(s.out.Listed, l)
 }
 
-// Listed returns the entries of all transactions, in no particular order. The driver calls it at startup and
+// ListEntries returns the entries of all transactions, in no particular order. The driver calls it at startup and
 // after Restore.
-func (s *Shard) Listed() []Listed {
-	all := make([]Listed, 0, s.st.Live()+s.st.Done())
-	s.st.Each(func(t *txn.Txn) { all = append(all, listed(t)) })
+func (s *Shard) ListEntries() []ListEntry {
+	all := make([]ListEntry, 0, s.st.Live()+s.st.Done())
+	s.st.Each(func(t *txn.Txn) { all = append(all, listEntryOf(t)) })
 	return all
 }
 

@@ -28,6 +28,6 @@ func (s *Shard) compared(ev *Compared) {
 }
 
 func (s *Shard) resolveLost(ev *ResolveLost) {
-	audit := txn.Audit{Deed: txn.DeedResolveLost, Subject: ev.Service, Detail: fmt.Sprintf("%d lost", ev.Count), Reason: ev.Reason}
+	audit := txn.Audit{Action: txn.AuditResolveLost, Subject: ev.Service, Detail: fmt.Sprintf("%d lost", ev.Count), Reason: ev.Reason}
 	s.changeService(ev.Token, ev.Service, txn.AppendResolveLost(nil, ev.Service, ev.Count), audit)
 }

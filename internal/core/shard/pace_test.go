@@ -9,8 +9,8 @@ import (
 
 // route simulates the latency of replicating an entry: the network, and a follower that syncs one entry at a time.
 type route struct {
-	syncUs, travelUs int64
-	reportedUs       int64 // what the shard is told about travelUs
+	syncUs, rttUs int64
+	reportedUs    int64 // what the shard is told about travelUs
 }
 
 // traffic holds the measurements of one call of route.carry.
@@ -24,7 +24,7 @@ const routeRequests = 2000
 // carry sends requests of one record each, at random times that are gapUs apart on average.
 func (r route) carry(t *testing.T, gapUs float64) traffic {
 	d := leads(t, 1)
-	d.step(&Distance{RoundTripUs: r.reportedUs})
+	d.step(&QuorumRTT{RoundTripUs: r.reportedUs})
 	random := rand.New(rand.NewPCG(1, 2))
 	var got traffic
 	var askedUs, commitsUs []int64
@@ -53,7 +53,7 @@ func (r route) carry(t *testing.T, gapUs float64) traffic {
 		}
 		for range d.entries[len(commitsUs):] {
 			diskFreeUs = max(diskFreeUs, d.nowUs) + r.syncUs
-			commitsUs = append(commitsUs, diskFreeUs+r.travelUs)
+			commitsUs = append(commitsUs, diskFreeUs+r.rttUs)
 			got.entries++
 		}
 		for _, reply := range d.replies {
@@ -68,11 +68,11 @@ func (r route) carry(t *testing.T, gapUs float64) traffic {
 
 // Each record may take at most 1.25 round trips, so that a commit, which needs two records, takes at most 2.5.
 func TestRecordTakesOneRoundTripBetweenDistantNodes(t *testing.T) {
-	for _, travelUs := range []int64{10_000, 30_000, 100_000, 350_000} {
+	for _, rttUs := range []int64{10_000, 30_000, 100_000, 350_000} {
 		for _, perRoundTrip := range []float64{0.5, 3, 20, 50} {
-			got := route{syncUs: 1000, travelUs: travelUs, reportedUs: travelUs}.carry(t, float64(travelUs)/perRoundTrip)
-			if trips := float64(got.meanUs) / float64(travelUs); trips < 1 || trips > 1.25 {
-				t.Errorf("%d us away, %v records per round trip: each takes %.2f round trips", travelUs, perRoundTrip, trips)
+			got := route{syncUs: 1000, rttUs: rttUs, reportedUs: rttUs}.carry(t, float64(rttUs)/perRoundTrip)
+			if trips := float64(got.meanUs) / float64(rttUs); trips < 1 || trips > 1.25 {
+				t.Errorf("%d us away, %v records per round trip: each takes %.2f round trips", rttUs, perRoundTrip, trips)
 			}
 		}
 	}
@@ -80,12 +80,12 @@ func TestRecordTakesOneRoundTripBetweenDistantNodes(t *testing.T) {
 
 func TestNearNodesGetNoMoreEntries(t *testing.T) {
 	for name, near := range map[string]route{
-		"a short round trip":         {syncUs: 300, travelUs: 400},
-		"a disk that is much slower": {syncUs: 10_000, travelUs: 2000},
+		"a short round trip":         {syncUs: 300, rttUs: 400},
+		"a disk that is much slower": {syncUs: 10_000, rttUs: 2000},
 	} {
 		for _, gapUs := range []float64{50, 500, 5000} {
 			told := near
-			told.reportedUs = near.travelUs
+			told.reportedUs = near.rttUs
 			if got, want := told.carry(t, gapUs).entries, near.carry(t, gapUs).entries; got > want {
 				t.Errorf("%s, a record every %v us: %d entries, and %d without pacing", name, gapUs, got, want)
 			}
@@ -95,8 +95,8 @@ func TestNearNodesGetNoMoreEntries(t *testing.T) {
 
 // Entries must not queue at a distant follower faster than it syncs them.
 func TestPaceFollowsASlowFollower(t *testing.T) {
-	unpaced := route{syncUs: 10_000, travelUs: 30_000}
-	paced := route{syncUs: 10_000, travelUs: 30_000, reportedUs: 30_000}
+	unpaced := route{syncUs: 10_000, rttUs: 30_000}
+	paced := route{syncUs: 10_000, rttUs: 30_000, reportedUs: 30_000}
 	if got, want := paced.carry(t, 2000).meanUs, unpaced.carry(t, 2000).meanUs; got > want {
 		t.Errorf("a record takes %d us, and %d us without pacing", got, want)
 	}
@@ -104,7 +104,7 @@ func TestPaceFollowsASlowFollower(t *testing.T) {
 
 func TestOneStallDoesNotStopPacing(t *testing.T) {
 	d := leads(t, 1)
-	d.step(&Distance{RoundTripUs: 30_000})
+	d.step(&QuorumRTT{RoundTripUs: 30_000})
 	ask := func(n byte) { d.step(&Rollback{Token: Token(n), ID: txnid.New(1_750_000_000_000, [10]byte{9: n})}) }
 	for n, tookUs := range []int64{31_000, 80_000} {
 		ask(byte(n + 1))
@@ -127,7 +127,7 @@ func TestSilentQuorumBoundsEntriesInFlight(t *testing.T) {
 	} {
 		d := leads(t, 1)
 		d.s.cfg.MaxEntryBytes = c.entryBytes
-		d.step(&Distance{RoundTripUs: 30_000})
+		d.step(&QuorumRTT{RoundTripUs: 30_000})
 		d.step(&Rollback{Token: 100, ID: txnid.New(1_750_000_000_000, [10]byte{9: 100})})
 		d.nowUs += 31_000
 		d.apply(1)

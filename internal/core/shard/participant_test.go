@@ -60,7 +60,7 @@ func TestUnresponsiveParticipantIsIsolated(t *testing.T) {
 			}
 			// The same holds for a new leader, which retries only part of the backlog at a
 			// time.
-			d.step(&Follow{})
+			d.step(&StepDown{})
 			d.calls, d.hung = nil, nil
 			d.lead()
 			n, oldestMs := d.s.InDoubt()
@@ -94,7 +94,7 @@ func TestUnresponsiveParticipantIsIsolated(t *testing.T) {
 				}
 				d.pass(10)
 			}
-			if d.s.Health("silent").InDoubt != 0 || d.s.participants.awaited != 0 || d.s.participants.byService["silent"].awaited != 0 || d.s.participants.byService["silent"].paused != 0 || d.s.participants.byService["silent"].retries != 0 {
+			if d.s.Health("silent").InDoubt != 0 || d.s.participants.awaited != 0 || d.s.participants.byService["silent"].awaited != 0 || d.s.participants.byService["silent"].inBackoff != 0 || d.s.participants.byService["silent"].retries != 0 {
 				t.Errorf("nonzero counters with no open transaction: %d, %+v", d.s.participants.awaited, d.s.participants.byService["silent"])
 			}
 		})
@@ -278,7 +278,7 @@ func TestSlowCommitsDoNotStarvePrepareRetry(t *testing.T) {
 	var untilUs []int64 // when each call in d.hung ends
 	prepares := 0
 	fails := func(c *Call) {
-		d.step(&CallDone{ID: c.ID, Branch: c.Branch, Phase: c.Phase, Attempt: c.Attempt, Term: c.Term, Answer: Indefinite})
+		d.step(&CallDone{ID: c.ID, Branch: c.Branch, Phase: c.Phase, Attempt: c.Attempt, Term: c.Term, Response: Indefinite})
 	}
 	work := func() {
 		for len(d.hung) > 0 && untilUs[0] <= d.nowUs {

@@ -13,7 +13,7 @@ func (p play) restore(afterMs int64, paused bool) play {
 	_ = p.sh.State().Capture().Write(func(b []byte) error { backup = append(backup, b...); return nil })
 	p.nowUs += afterMs * 1000
 	_, incarnation := p.sh.State().Cluster()
-	restored, err := txn.Reincarnate(txn.Reincarnation{Incarnation: incarnation + 1, ExpireMs: p.time().WallMs, Pause: paused}, backup)
+	restored, err := txn.RestoreSnapshots(txn.RestoreOptions{Incarnation: incarnation + 1, ExpireMs: p.time().WallMs, Pause: paused}, backup)
 	if err != nil {
 		p.t.Fatal(err)
 	}
@@ -37,7 +37,7 @@ func TestRestoredSagaIsAHazard(t *testing.T) {
 		}
 		p := start().do("answer t1 1 done").shows("COMMIT t1")
 		p.lacks("call do t1/2")
-		if got := p.txn(1); p.sh.State().Restored() != 1 || got.Branches[0].Ops == nil || got.Branches[0].Act.Result == nil {
+		if got := p.txn(1); p.sh.State().Restored() != 1 || got.Branches[0].Ops == nil || got.Branches[0].Action.Result == nil {
 			t.Errorf("it must be listed with its payloads and results:\n%s", p.sh)
 		}
 		p.do("crash snapshot; lead; resolve t1 run").shows("call do t1/2")
@@ -80,7 +80,7 @@ func TestPausedShardDoesNothing(t *testing.T) {
 	p.do("after 999").lacks("ABORT")
 	p.do("after 1").shows("ABORT t1 TIMEOUT")
 	p.do("release").shows("reply").lacks("RELEASE_HOLD")
-	if trail := p.sh.State().Trail(); trail[len(trail)-1].Deed != txn.DeedRelease {
+	if trail := p.sh.State().AuditTrail(); trail[len(trail)-1].Action != txn.AuditRelease {
 		t.Errorf("the release is not audited:\n%s", p.sh)
 	}
 }

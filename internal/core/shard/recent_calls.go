@@ -134,7 +134,7 @@ func (s *Shard) missedTimeout(ev *CallDone) bool {
 	switch {
 	case hadUs <= 0, ev.Cause == failure.LockConflict, ev.Retryable:
 		return false
-	case ev.Answer == Indefinite:
+	case ev.Response == Indefinite:
 		return true
 	}
 	// A late vote still decides a one-phase transaction. And it is not the service's fault if the transaction spent most
@@ -166,7 +166,7 @@ func (s *Shard) countCall(c *recentCalls, ev *CallDone, missedTimeout bool) {
 	case missedTimeout:
 		c.prepareError, c.prepareCause, c.prepareFailedUs = "", failure.VoteOverdue, now
 		counts.FailedPrepares++
-	case ev.Answer != Indefinite || ev.Cause == failure.LockConflict:
+	case ev.Response != Indefinite || ev.Cause == failure.LockConflict:
 		counts.HandledPrepares++
 	case awaited:
 		c.prepareError, c.prepareCause, c.prepareFailedUs = ev.Reason, ev.Cause, now

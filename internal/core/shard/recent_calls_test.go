@@ -16,7 +16,7 @@ func TestRecentCallsCountEachFailedPrepareOnce(t *testing.T) {
 		"a 429":           {CallDone{Reason: "full", Contact: ContactResponse, Cause: failure.RateLimited}, true, false},
 		"no response":     {CallDone{Reason: "full", Contact: ContactNone}, true, false},
 		"a lock conflict": {CallDone{Reason: "locked", Contact: ContactResponse, Cause: failure.LockConflict}, false, true},
-		"sold out":        {CallDone{Answer: VoteNo, Contact: ContactResponse}, false, true},
+		"sold out":        {CallDone{Response: VoteNo, Contact: ContactResponse}, false, true},
 		"never sent":      {CallDone{Undelivered: true, Cause: failure.Unsent}, false, false},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -61,7 +61,7 @@ func TestAbandonedPrepareIsNoFailure(t *testing.T) {
 	d := newSteady(t, 1)
 	d.submit(d.id(0, 0, 1), nil, "a", "b")
 	slow, refused := d.calls[0], d.calls[1]
-	d.step(&CallDone{ID: refused.ID, Branch: refused.Branch, Phase: PhasePrepare, Attempt: refused.Attempt, Term: refused.Term, Answer: VoteNo})
+	d.step(&CallDone{ID: refused.ID, Branch: refused.Branch, Phase: PhasePrepare, Attempt: refused.Attempt, Term: refused.Term, Response: VoteNo})
 	d.step(&CallDone{ID: slow.ID, Branch: slow.Branch, Phase: PhasePrepare, Attempt: slow.Attempt, Term: slow.Term, Contact: ContactNone})
 	if got := d.s.RecentCalls(slow.Service, d.nowUs); got != (RecentCalls{Calls: 1}) || d.s.Health(slow.Service).Contact == ContactNone {
 		t.Errorf("recent calls = %+v, health = %+v", got, d.s.Health(slow.Service))
@@ -76,11 +76,11 @@ func TestPrepareWithoutAVoteAtTheTimeoutIsAFailure(t *testing.T) {
 		failed, handled int32
 	}{
 		"no response":             {result: CallDone{Contact: ContactNone, TookUs: wholeTimeoutUs}, failed: 1},
-		"a late yes":              {result: CallDone{Answer: VoteYes, TookUs: wholeTimeoutUs}, failed: 1},
-		"a no after the rollback": {result: CallDone{Answer: VoteNo, TookUs: wholeTimeoutUs}, failed: 1},
+		"a late yes":              {result: CallDone{Response: VoteYes, TookUs: wholeTimeoutUs}, failed: 1},
+		"a no after the rollback": {result: CallDone{Response: VoteNo, TookUs: wholeTimeoutUs}, failed: 1},
 		"a lock conflict":         {result: CallDone{Cause: failure.LockConflict, TookUs: wholeTimeoutUs}, handled: 1},
-		"a no for a conflict":     {result: CallDone{Answer: VoteNo, Retryable: true, TookUs: wholeTimeoutUs}, handled: 1},
-		"sent at the last moment": {result: CallDone{Answer: VoteYes, TookUs: 150_000}, handled: 1},
+		"a no for a conflict":     {result: CallDone{Response: VoteNo, Retryable: true, TookUs: wholeTimeoutUs}, handled: 1},
+		"sent at the last moment": {result: CallDone{Response: VoteYes, TookUs: 150_000}, handled: 1},
 		"sent after the timeout":  {result: CallDone{Contact: ContactNone, TookUs: 50_000}},
 		"never sent":              {result: CallDone{Undelivered: true, Cause: failure.Unsent}},
 		"the client rolls back":   {result: CallDone{Contact: ContactNone, TookUs: wholeTimeoutUs}, rolledBack: true},

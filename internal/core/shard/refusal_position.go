@@ -31,7 +31,7 @@ func refusedPrepare(b *txn.Branch, ev *CallDone) refusal.Position {
 func actionPosition(t *txn.Txn, i int) refusal.Position {
 	index := 0
 	for j := range i {
-		if b := &t.Branches[j]; b.Service == t.Branches[i].Service && b.Act != nil && b.Act.Kind != txn.Check {
+		if b := &t.Branches[j]; b.Service == t.Branches[i].Service && b.Action != nil && b.Action.Kind != txn.Check {
 			index++
 		}
 	}

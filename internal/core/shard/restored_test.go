@@ -20,8 +20,8 @@ func (p play) wantHazard() {
 			p.t.Errorf("branch %d has lost the payload that a repair needs", i)
 		}
 	}
-	if status := p.do("resolve t1").txn(1).ReportedStatus(); status != txn.Aborted || p.sh.State().OwedBytes() != 0 {
-		p.t.Errorf("after the resolution: status = %s with %d bytes of payloads, want aborted with none", status, p.sh.State().OwedBytes())
+	if status := p.do("resolve t1").txn(1).ReportedStatus(); status != txn.Aborted || p.sh.State().KeptPayloadBytes() != 0 {
+		p.t.Errorf("after the resolution: status = %s with %d bytes of payloads, want aborted with none", status, p.sh.State().KeptPayloadBytes())
 	}
 }
 
@@ -111,7 +111,7 @@ func TestCheckIsNotCalledAgainAfterItsResponse(t *testing.T) {
 	p.run(t, &datadriven.TestData{Cmd: "answer", CmdArgs: []datadriven.CmdArg{{Key: "t1"}, {Key: "0"}, {Key: "done"}}})
 	p.shows("propose [SEAL t1]").shows("propose [ACTED t1")
 	p.commit()
-	if got := p.txn(1).Branches[0].Act.Progress; got != txn.Started {
+	if got := p.txn(1).Branches[0].Action.Progress; got != txn.Started {
 		t.Fatalf("after the SEAL the check is %s, want it started, with its response still unrecorded", got)
 	}
 	p.lacks("call do t1/0")

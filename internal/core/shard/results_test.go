@@ -15,12 +15,12 @@ func TestKeptResultsAreEvictedAtTheByteLimit(t *testing.T) {
 	for _, of := range results {
 		r.branches = append(r.branches, branchRun{results: of})
 	}
-	k := keptResults{byID: map[txnid.ID]keptResult{}}
+	k := resultCache{byID: map[txnid.ID]cachedResult{}}
 	older, newer := txnid.New(1, [10]byte{}), txnid.New(2, [10]byte{})
 	shows := func(id txnid.ID, want [][][]byte) {
 		t.Helper()
 		branches := make([]BranchView, len(want))
-		k.show(id, branches)
+		k.addToView(id, branches)
 		for i := range want {
 			if !reflect.DeepEqual(branches[i].Results, want[i]) {
 				t.Errorf("%v, branch %d: %.20q, want %.20q", id, i, branches[i].Results, want[i])
@@ -28,9 +28,9 @@ func TestKeptResultsAreEvictedAtTheByteLimit(t *testing.T) {
 		}
 	}
 	limit := len(long) + 3 // exactly one transaction's results
-	k.keep(older, r, limit)
+	k.add(older, r, limit)
 	shows(older, results)
-	k.keep(newer, r, limit)
+	k.add(newer, r, limit)
 	shows(newer, results)
 	shows(older, make([][][]byte, len(results)))
 	if k.drop(newer); k.bytes != 0 {

@@ -114,7 +114,7 @@ func (s *scenario) time() Time {
 
 func (s *scenario) step(ev Event) {
 	if s.asking && s.caller != (Caller{}) {
-		ev = &As{Token: s.token, Caller: s.caller, Request: ev}
+		ev = &WithCaller{Token: s.token, Caller: s.caller, Request: ev}
 	}
 	s.asking = false
 	s.sh.Step(s.time(), ev)
@@ -173,7 +173,7 @@ func replyText(r *Reply) string {
 			text += fmt.Sprintf(" (%s: %s)", v.Txn.Abort.Reason, v.Txn.Abort.Message)
 		}
 		for i := range v.Branches {
-			text += fmt.Sprintf(" [%s %s", v.Txn.Branches[i].Service, v.Txn.Branches[i].Fate)
+			text += fmt.Sprintf(" [%s %s", v.Txn.Branches[i].Service, v.Txn.Branches[i].Status)
 			if b := &v.Branches[i]; b.Vote != Indefinite {
 				text += " " + b.Vote.String()
 			}
@@ -198,8 +198,8 @@ func replyText(r *Reply) string {
 	if v := r.Service; v != nil {
 		text += fmt.Sprintf(" service %s generation=%d open=%d removed=%t", v.Service.Name, v.Service.Generation, v.Open, v.Removed)
 	}
-	if w := r.Woken; w != nil {
-		text += fmt.Sprintf(" asked=%d answered=%d %s", w.Asked, w.Answered, w.Error)
+	if w := r.WakeResult; w != nil {
+		text += fmt.Sprintf(" asked=%d answered=%d %s", w.Called, w.Responded, w.Error)
 	}
 	return strings.TrimSuffix(text, " ") + "\n"
 }
@@ -213,7 +213,7 @@ func (s *scenario) health(service string) string {
 	}
 	h := s.sh.Health(service)
 	return fmt.Sprintf("answered: %s; failures: %d, first: %s, last: %s: %q; asked: %d; paused: %d, next: %s\n",
-		at(h.AnsweredMs), h.Failures, at(h.FailingMs), at(h.FailedMs), h.LastError, h.Asked, h.Paused, at(h.RetryMs))
+		at(h.RespondedMs), h.Failures, at(h.FailingMs), at(h.FailedMs), h.LastError, h.InFlight, h.InBackoff, at(h.RetryMs))
 }
 
 func noticeText(n *Notice) string {
@@ -300,11 +300,11 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) {
 	case "heartbeat":
 		s.step(&Heartbeat{Token: next(), ID: id(arg(0))})
 	case "space":
-		s.step(&Space{Low: arg(0) == "low"})
+		s.step(&DiskSpace{Low: arg(0) == "low"})
 	case "raise":
 		s.step(&RaiseLevel{Level: txn.Level})
 	case "follow":
-		s.step(&Follow{})
+		s.step(&StepDown{})
 	case "commit":
 		n := 1
 		d.MaybeScanArgs(t, "n", &n)
@@ -325,7 +325,7 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) {
 	case "open":
 		c := txn.Open{ID: id(arg(0)), TimeoutMs: 10_000, IdleMs: 5_000}
 		if d.HasArg("check") {
-			c.Check = &txn.CheckBack{Generation: 1, Action: "ask", Payload: []byte(`{}`)}
+			c.Check = &txn.CheckAction{Generation: 1, Action: "ask", Payload: []byte(`{}`)}
 			d.ScanArgs(t, "check", &c.Check.Service)
 		}
 		var retry string
@@ -343,7 +343,7 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) {
 	case "get":
 		s.step(&Get{Token: next(), ID: id(arg(0))})
 	case "resolve":
-		s.step(&Resolve{Token: next(), ID: id(arg(0)), Note: "note", Posted: map[string]PostedWork{"run": RunPosted, "drop": DropPosted}[arg(1)]})
+		s.step(&Resolve{Token: next(), ID: id(arg(0)), Note: "note", AfterCommit: map[string]AfterCommitChoice{"run": RunAfterCommit, "drop": DropAfterCommit}[arg(1)]})
 	case "settle":
 		branch, _ := strconv.Atoi(arg(1))
 		s.step(&Settle{Token: next(), ID: id(arg(0)), Branch: uint32(branch), Committed: arg(2) == "committed", Reason: "gone", Force: d.HasArg("force"), DryRun: d.HasArg("dry")})
@@ -370,15 +370,15 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) {
 		ev := &CallDone{ID: c.ID, Branch: c.Branch, Phase: c.Phase, Attempt: c.Attempt, Term: c.Term}
 		d.MaybeScanArgs(t, "attempt", &ev.Attempt)
 		d.MaybeScanArgs(t, "generation", &ev.Generation)
-		kind, ok := map[string]AnswerKind{
-			"yes": VoteYes, "no": VoteNo, "read_only": VoteReadOnly, "ok": Acknowledged, "unknown": SaysUnknown,
-			"committed": SaysCommitted, "rolled_back": SaysRolledBack, "lost": Indefinite, "unreached": Indefinite,
+		kind, ok := map[string]ResponseKind{
+			"yes": VoteYes, "no": VoteNo, "read_only": VoteReadOnly, "ok": Acknowledged, "unknown": ReportsUnknown,
+			"committed": ReportsCommitted, "rolled_back": ReportsRolledBack, "lost": Indefinite, "unreached": Indefinite,
 			"done": Executed, "refused": Refused,
 		}[arg(2)]
 		if !ok {
 			d.Fatalf(t, "answer %q", arg(2))
 		}
-		if ev.Answer = kind; kind == Indefinite || kind == VoteNo || kind == Refused {
+		if ev.Response = kind; kind == Indefinite || kind == VoteNo || kind == Refused {
 			ev.Reason = "says " + arg(2)
 		}
 		if kind == Executed {
@@ -470,7 +470,7 @@ func (s *scenario) enlist(t *testing.T, d *datadriven.TestData, id txnid.ID, tok
 	for i := range b.Branches {
 		v := &b.Branches[i]
 		c.Branches = append(c.Branches, txn.EnlistBranch{Service: v.Service, Generation: v.Generation})
-		c.Ops = append(c.Ops, txn.EnlistOp{Branch: uint32(i), Payload: v.Ops[0], Act: v.Act, After: v.After})
+		c.Ops = append(c.Ops, txn.EnlistOp{Branch: uint32(i), Payload: v.Ops[0], Action: v.Action, After: v.After})
 	}
 	s.step(&Enlist{Token: token, ID: id, Step: c.Step, Enlist: txn.AppendEnlist(nil, &c), Locks: c.Locks})
 }
@@ -488,7 +488,7 @@ func (s *scenario) parse(t *testing.T, d *datadriven.TestData, from int, b *txn.
 			needs = append(needs, lock.Need{Key: d.CmdArgs[i].Key, Mode: map[string]lock.Mode{"S": lock.S, "X": lock.X}[name]})
 		case name == "decided-by":
 			check := &txn.Action{Name: "check", Kind: txn.Check}
-			b.Branches = append(b.Branches, txn.BeginBranch{Service: d.CmdArgs[i].Vals[0], Generation: 1, Ops: [][]byte{[]byte(`null`)}, Act: check})
+			b.Branches = append(b.Branches, txn.BeginBranch{Service: d.CmdArgs[i].Vals[0], Generation: 1, Ops: [][]byte{[]byte(`null`)}, Action: check})
 			b.LocalIdleMs = 5000
 			ev.Demand.Decider = d.CmdArgs[i].Vals[0]
 		case name == "key":
@@ -501,13 +501,13 @@ func (s *scenario) parse(t *testing.T, d *datadriven.TestData, from int, b *txn.
 		case name == "commutes":
 			b.Branches[0].Commuting = []uint32{0}
 		case name == "order":
-			b.Branches[len(b.Branches)-1].Act.Order = d.CmdArgs[i].Vals[0]
+			b.Branches[len(b.Branches)-1].Action.Order = d.CmdArgs[i].Vals[0]
 		case name == "order-later":
 			b.OrderLater = true
 		case name == "validated":
-			b.Branches[len(b.Branches)-1].Act.Validate = true
+			b.Branches[len(b.Branches)-1].Action.Validate = true
 		case name == "now":
-			b.Branches[len(b.Branches)-1].Act.Now = true
+			b.Branches[len(b.Branches)-1].Action.Now = true
 		case name == "wait":
 			ev.Wait = map[string]WaitMode{"completed": WaitCompleted, "default": WaitDefault, "none": WaitNone}[d.CmdArgs[i].Vals[0]]
 		case name == "body":
@@ -522,11 +522,11 @@ func (s *scenario) parse(t *testing.T, d *datadriven.TestData, from int, b *txn.
 			if names := d.CmdArgs[i].Vals; len(names) > 1 {
 				act.Name = names[1]
 			}
-			b.Branches = append(b.Branches, txn.BeginBranch{Service: d.CmdArgs[i].Vals[0], Generation: 1, Ops: [][]byte{[]byte(`{}`)}, Act: act})
+			b.Branches = append(b.Branches, txn.BeginBranch{Service: d.CmdArgs[i].Vals[0], Generation: 1, Ops: [][]byte{[]byte(`{}`)}, Action: act})
 		case name == "after":
 			last := &b.Branches[len(b.Branches)-1]
-			if last.Act != nil {
-				last.Act.InOrder = false
+			if last.Action != nil {
+				last.Action.InOrder = false
 			}
 			for _, v := range d.CmdArgs[i].Vals {
 				if n, err := strconv.Atoi(v); err == nil {
@@ -535,7 +535,7 @@ func (s *scenario) parse(t *testing.T, d *datadriven.TestData, from int, b *txn.
 			}
 		case name == "delay", name == "attempts":
 			n, _ := strconv.Atoi(d.CmdArgs[i].Vals[0])
-			if act := b.Branches[len(b.Branches)-1].Act; name == "delay" {
+			if act := b.Branches[len(b.Branches)-1].Action; name == "delay" {
 				act.DelayMs = uint64(n)
 			} else {
 				act.Attempts = uint32(n)
@@ -552,5 +552,5 @@ func (s *scenario) parse(t *testing.T, d *datadriven.TestData, from int, b *txn.
 			b.Branches = append(b.Branches, txn.BeginBranch{Service: name, Generation: generation, Ops: [][]byte{[]byte(`{}`)}})
 		}
 	}
-	b.Locks = lock.Fold(needs)
+	b.Locks = lock.Normalize(needs)
 }

@@ -64,7 +64,7 @@ func (s *Shard) countShares() {
 	for _, r := range s.runs { // order does not matter: sums
 		services = services[:0]
 		for i := range r.t.Branches {
-			if b := &r.t.Branches[i]; b.Act == nil || b.Act.Kind == txn.Undoable {
+			if b := &r.t.Branches[i]; b.Action == nil || b.Action.Kind == txn.Undoable {
 				services = append(services, b.Service)
 			}
 		}
@@ -93,7 +93,7 @@ func (s *Shard) checkShares(w *newWork) *reason.Error {
 	}
 	// A transaction that has a branch passed this check earlier. Rejecting its later steps would only keep it open
 	// longer.
-	places := flow.Places(int64(limit), int64(free))
+	places := flow.NewPool(int64(limit), int64(free))
 	if !places.Scarce() || w.run != nil && len(w.run.t.Branches) > 0 {
 		return nil
 	}

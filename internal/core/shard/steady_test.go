@@ -92,7 +92,7 @@ func (d *steady) pass(ms int) {
 
 // id returns the nth id of the current time with the given home shard.
 func (d *steady) id(n int, home, shards uint32) txnid.ID {
-	return txnid.New(epochMs+uint64(d.nowUs/1000), [10]byte{6: byte(n >> 24), 7: byte(n >> 16), 8: byte(n >> 8), 9: byte(n)}).At(home, shards)
+	return txnid.New(epochMs+uint64(d.nowUs/1000), [10]byte{6: byte(n >> 24), 7: byte(n >> 16), 8: byte(n >> 8), 9: byte(n)}).WithHome(home, shards)
 }
 
 // submit submits a transaction with a branch at each service and returns the reply.
@@ -134,7 +134,7 @@ func (d *steady) answerCall(c *Call) {
 	if c.Phase == PhasePrepare {
 		kind = VoteYes
 	}
-	d.step(&CallDone{ID: c.ID, Branch: c.Branch, Phase: c.Phase, Attempt: c.Attempt, Term: c.Term, Answer: kind})
+	d.step(&CallDone{ID: c.ID, Branch: c.Branch, Phase: c.Phase, Attempt: c.Attempt, Term: c.Term, Response: kind})
 }
 
 // fail fails the hanging calls.
@@ -149,5 +149,5 @@ func (d *steady) fail() {
 }
 
 func exclusiveAt(shard uint32, key string) []txn.LockPart {
-	return []txn.LockPart{{Shard: shard, Needs: lock.Fold([]lock.Need{{Key: key, Mode: lock.X}})}}
+	return []txn.LockPart{{Shard: shard, Needs: lock.Normalize([]lock.Need{{Key: key, Mode: lock.X}})}}
 }

@@ -37,7 +37,7 @@ func (s *Shard) stuckServices(id txnid.ID) (services []string) {
 	}
 	for i := range r.branches {
 		b, record := &r.branches[i], &r.t.Branches[i]
-		failing := record.Fate == txn.FateFinishing && b.ackedFate == 0 && b.failures > 0
+		failing := record.Status == txn.BranchFinishing && b.ackedStatus == 0 && b.failures > 0
 		if failing && len(record.Commuting) > 0 {
 			services = append(services, record.Service)
 		}
@@ -102,7 +102,7 @@ func (s *Shard) endStuckWait(w lock.Wait) {
 	if c := s.st.ForeignClaim(w.Owner); c != nil {
 		home := w.Owner.Shard(s.cfg.Shards)
 		if !s.foreign.links[home].unreachable {
-			s.send(Message{Kind: MessageRefused, To: home, ID: w.Owner, Request: c.Request, Waiting: true, Service: service, Text: text})
+			s.send(Message{Kind: MessageRejected, To: home, ID: w.Owner, Request: c.Request, Waiting: true, Service: service, Text: text})
 		}
 		return
 	}

@@ -19,7 +19,7 @@ type hotAccount struct {
 	begun  int
 	// stuck is the transaction of a reservation. Its commit calls get the response in the field confirm.
 	stuck   txnid.ID
-	confirm AnswerKind
+	confirm ResponseKind
 }
 
 func eachHotAccount(t *testing.T, test func(*testing.T, *hotAccount)) {
@@ -54,9 +54,9 @@ func (h *hotAccount) begin(mode lock.Mode, keys ...string) txnid.ID {
 	cfg := &h.home.s.cfg
 	b := txn.Begin{ID: h.home.id(h.begun, cfg.Shard, cfg.Shards), TimeoutMs: 600_000, Branches: []txn.BeginBranch{branch}}
 	if cfg.Shard == 0 {
-		b.Locks = lock.Fold(needs)
+		b.Locks = lock.Normalize(needs)
 	} else {
-		b.Foreign = []txn.LockPart{{Needs: lock.Fold(needs)}}
+		b.Foreign = []txn.LockPart{{Needs: lock.Normalize(needs)}}
 	}
 	h.home.step(&Submit{Token: Token(h.begun + 1), ID: b.ID, Begin: txn.AppendBegin(nil, &b), Wait: WaitNone})
 	return b.ID
@@ -74,7 +74,7 @@ func (h *hotAccount) pass(ms int) {
 			}
 			for i := range calls {
 				if c := &calls[i]; c.ID == h.stuck && c.Phase == PhaseCommit {
-					d.step(&CallDone{ID: c.ID, Phase: c.Phase, Attempt: c.Attempt, Term: c.Term, Answer: h.confirm})
+					d.step(&CallDone{ID: c.ID, Phase: c.Phase, Attempt: c.Attempt, Term: c.Term, Response: h.confirm})
 				} else {
 					d.answerCall(c)
 				}
@@ -124,7 +124,7 @@ func TestNewLeaderEndsWaitForStuckReservation(t *testing.T) {
 		reader, payment := h.begin(lock.S, hotKey), h.begin(lock.C, hotKey)
 		h.pass(1000)
 		for _, d := range h.shards {
-			d.step(&Follow{})
+			d.step(&StepDown{})
 			d.lead()
 		}
 		h.pass(4000)

@@ -85,7 +85,7 @@ func (r *reader) action(at int, ordered bool) (a *Action, after []uint32) {
 // hasActions reports whether a Begin has actions or dependencies, and so needs the record kind of LevelActions.
 func (c *Begin) hasActions() bool {
 	for i := range c.Branches {
-		if c.Branches[i].Act != nil || len(c.Branches[i].After) > 0 {
+		if c.Branches[i].Action != nil || len(c.Branches[i].After) > 0 {
 			return true
 		}
 	}
@@ -94,7 +94,7 @@ func (c *Begin) hasActions() bool {
 
 func (c *Enlist) hasActions() bool {
 	for i := range c.Ops {
-		if c.Ops[i].Act != nil || len(c.Ops[i].After) > 0 {
+		if c.Ops[i].Action != nil || len(c.Ops[i].After) > 0 {
 			return true
 		}
 	}
@@ -104,7 +104,7 @@ func (c *Enlist) hasActions() bool {
 // onlyAfterCommit reports whether a step consists only of after-commit actions.
 func (c *Enlist) onlyAfterCommit() bool {
 	for i := range c.Ops {
-		if a := c.Ops[i].Act; a == nil || a.Kind != Retriable {
+		if a := c.Ops[i].Action; a == nil || a.Kind != Retriable {
 			return false
 		}
 	}
@@ -117,7 +117,7 @@ func (c *Enlist) prepares(service uint32) bool {
 	acts := 0
 	for i := range c.Ops {
 		if op := &c.Ops[i]; op.Branch == service {
-			if op.Act == nil {
+			if op.Action == nil {
 				return true
 			}
 			acts++
@@ -128,7 +128,7 @@ func (c *Enlist) prepares(service uint32) bool {
 
 func (c *Enlist) actions() (n int) {
 	for i := range c.Ops {
-		if c.Ops[i].Act != nil {
+		if c.Ops[i].Action != nil {
 			n++
 		}
 	}
@@ -139,8 +139,8 @@ func (r *reader) beginActions(k kind, intern func(string) string) *Begin {
 	c := r.begin(true, intern)
 	for i := range c.Branches {
 		b := &c.Branches[i]
-		b.Act, b.After = r.action(i, k >= kindBeginExtended)
-		if b.Act != nil && len(b.Ops) != 1 {
+		b.Action, b.After = r.action(i, k >= kindBeginExtended)
+		if b.Action != nil && len(b.Ops) != 1 {
 			r.fail("an action without its payload")
 		}
 		for _, j := range b.After {
@@ -169,7 +169,7 @@ func (r *reader) beginActions(k kind, intern func(string) string) *Begin {
 func (r *reader) enlistActions(k kind, intern func(string) string) *Enlist {
 	c := r.enlist(true, intern)
 	for i := range c.Ops {
-		c.Ops[i].Act, c.Ops[i].After = r.action(i, k >= kindEnlistExtended)
+		c.Ops[i].Action, c.Ops[i].After = r.action(i, k >= kindEnlistExtended)
 		if r.err != nil {
 			return c
 		}
@@ -194,7 +194,7 @@ func (r *reader) enlistActions(k kind, intern func(string) string) *Enlist {
 		for i := range c.Ops {
 			op := &c.Ops[i]
 			op.Commutes = r.bool()
-			if op.Commutes && (op.Now || op.Act != nil) {
+			if op.Commutes && (op.Now || op.Action != nil) {
 				r.fail("a commuting operation that does not run with the prepare")
 			}
 		}
@@ -202,9 +202,9 @@ func (r *reader) enlistActions(k kind, intern func(string) string) *Enlist {
 	return c
 }
 
-// CheckBack names the check of an interactive transaction. If the client goes silent, the leader calls this action to
+// CheckAction names the check of an interactive transaction. If the client goes silent, the leader calls this action to
 // find out whether the client has committed locally.
-type CheckBack struct {
+type CheckAction struct {
 	Service    string
 	Generation uint64
 	Action     string
@@ -218,7 +218,7 @@ func appendOpenChecked(dst []byte, c *Open) []byte {
 
 func (r *reader) openChecked() *Open {
 	c := r.open()
-	c.Check = &CheckBack{Service: r.string(), Generation: r.uint(), Action: r.string(), Payload: append([]byte(nil), r.bytes()...)}
+	c.Check = &CheckAction{Service: r.string(), Generation: r.uint(), Action: r.string(), Payload: append([]byte(nil), r.bytes()...)}
 	return c
 }
 
@@ -257,38 +257,38 @@ func (r *reader) acted(k kind) *Acted {
 // result copies a result out of the record. It returns nil for an empty result.
 func (r *reader) result() []byte { return append([]byte(nil), r.bytes()...) }
 
-// AppendResolvePosted appends a RESOLVE command with an operator's note. If drop is set, the pending
+// AppendResolveMessages appends a RESOLVE command with an operator's note. If drop is set, the pending
 // after-commit actions are dropped rather than delivered.
-func AppendResolvePosted(dst []byte, id txnid.ID, note string, drop bool) []byte {
-	dst = append(append(dst, byte(kindResolvePosted)), id[:]...)
+func AppendResolveMessages(dst []byte, id txnid.ID, note string, drop bool) []byte {
+	dst = append(append(dst, byte(kindResolveMessages)), id[:]...)
 	return flag(str(dst, truncate(note)), drop)
 }
 
 // ---- snapshots, version 8 and later
 
 func appendActed(dst []byte, b *Branch, level uint32, shared *sharedPayloads) []byte {
-	dst = appendAction(dst, b.Act, b.After)
-	if b.Act == nil {
+	dst = appendAction(dst, b.Action, b.After)
+	if b.Action == nil {
 		return dst
 	}
-	dst = shared.bin(append(dst, byte(b.Act.Progress)), b.Act.Result)
+	dst = shared.bin(append(dst, byte(b.Action.Progress)), b.Action.Result)
 	if level >= LevelDoubt {
-		dst = shared.bin(dst, b.Act.Masked)
+		dst = shared.bin(dst, b.Action.Masked)
 	}
 	return dst
 }
 
 func (r *reader) actedBranch(version byte, i int, b *Branch) {
-	b.Act, b.After = r.action(i, version >= snapshotVersion11)
-	if b.Act == nil {
+	b.Action, b.After = r.action(i, version >= snapshotVersion11)
+	if b.Action == nil {
 		return
 	}
-	b.Act.Progress = Progress(r.byte())
-	if b.Act.Progress > Doubted || b.Act.Progress == Doubted && version < snapshotVersion10 {
+	b.Action.Progress = Progress(r.byte())
+	if b.Action.Progress > Doubted || b.Action.Progress == Doubted && version < snapshotVersion10 {
 		r.fail("unknown progress of an action")
 	}
-	b.Act.Result = r.result()
+	b.Action.Result = r.result()
 	if version >= snapshotVersion10 {
-		b.Act.Masked = r.result()
+		b.Action.Masked = r.result()
 	}
 }

@@ -16,19 +16,19 @@ func TestActionsAreCopiedOnWrite(t *testing.T) {
 	var effects []Effect
 	s, shown := New(0, 1), &Action{Kind: Undoable}
 	s.effects = &effects
-	x := &Txn{Branches: []Branch{{Act: shown}}}
+	x := &Txn{Branches: []Branch{{Action: shown}}}
 	s.start(x, 0)
-	if shown.Progress != Idle || x.Branches[0].Act.Progress != Started {
-		t.Errorf("progress = %v for the reader and %v in the state, want Idle and Started", shown.Progress, x.Branches[0].Act.Progress)
+	if shown.Progress != Idle || x.Branches[0].Action.Progress != Started {
+		t.Errorf("progress = %v for the reader and %v in the state, want Idle and Started", shown.Progress, x.Branches[0].Action.Progress)
 	}
 }
 
 // trip returns a BEGIN with a prepared branch, two undoable actions and one after-commit action.
 func trip(n int) *Begin {
 	b := beginOf(testID(n), []string{"db", "hotel", "hotel", "mail"})
-	b.Branches[1].Act = &Action{Name: "book", Kind: Undoable, InOrder: true, Attempts: 3}
-	b.Branches[2].Act, b.Branches[2].After = &Action{Name: "pay", Kind: Undoable, Tombstone: true}, []uint32{0, 1}
-	b.Branches[3].Act = &Action{Name: "send", Kind: Retriable, DelayMs: 600}
+	b.Branches[1].Action = &Action{Name: "book", Kind: Undoable, InOrder: true, Attempts: 3}
+	b.Branches[2].Action, b.Branches[2].After = &Action{Name: "pay", Kind: Undoable, Tombstone: true}, []uint32{0, 1}
+	b.Branches[3].Action = &Action{Name: "send", Kind: Retriable, DelayMs: 600}
 	return b
 }
 
@@ -36,10 +36,10 @@ var (
 	actingService = &Service{Name: "shop", Actions: []ServiceAction{
 		{Name: "buy", DoURL: "http://s/d", UndoURL: "http://s/u", Credential: "key", TimeoutMs: 7, Tombstone: true, Refused: []uint32{402}},
 	}}
-	checkedOpen = &Open{ID: testID(78), TimeoutMs: 9, IdleMs: 5, Check: &CheckBack{Service: "mail", Generation: 9, Action: "ask", Payload: []byte("1")}}
+	checkedOpen = &Open{ID: testID(78), TimeoutMs: 9, IdleMs: 5, Check: &CheckAction{Service: "mail", Generation: 9, Action: "ask", Payload: []byte("1")}}
 	actingStep  = &Enlist{ID: testID(79), Step: 1, Branches: []EnlistBranch{{Service: "hotel", Generation: 9}}, Ops: []EnlistOp{
-		{Payload: []byte("1"), Act: &Action{Name: "book", Kind: Undoable, Now: true}},
-		{Payload: []byte("2"), Act: &Action{Name: "send", Kind: Retriable}, After: []uint32{0}},
+		{Payload: []byte("1"), Action: &Action{Name: "book", Kind: Undoable, Now: true}},
+		{Payload: []byte("2"), Action: &Action{Name: "send", Kind: Retriable}, After: []uint32{0}},
 	}}
 )
 
@@ -58,13 +58,13 @@ func actionsOfEach() [][]byte {
 			list = append(list, AppendActed(nil, &Acted{ID: b.ID, Branch: 2}), AppendCommit(nil, Commit{ID: b.ID, Enlisted: 4, Yes: []uint32{0, 1, 2, 3}}))
 		}
 	}
-	ack := func(n int, f Fate) []byte { return AppendAck(nil, Ack{ID: testID(n), Fate: f}) }
+	ack := func(n int, f BranchStatus) []byte { return AppendAck(nil, Ack{ID: testID(n), Status: f}) }
 	return append(list,
 		AppendAbort(nil, AbortCmd{ID: testID(71), Reason: reason.Timeout}), AppendActed(nil, &Acted{ID: testID(71), Branch: 2, Refused: true, Result: []byte("no")}),
 		AppendSettle(nil, SettleCmd{ID: testID(73), Branch: 3, Reason: "not wanted"}),
-		ack(74, FateDone), ack(75, FateHazardUnknown),
-		ack(76, FateHazardRolledBack), AppendResolvePosted(nil, testID(76), "taken back", true),
-		ack(77, FateDone), AppendActed(nil, &Acted{ID: testID(77), Branch: 3}),
+		ack(74, BranchDone), ack(75, BranchHazardUnknown),
+		ack(76, BranchHazardRolledBack), AppendResolveMessages(nil, testID(76), "taken back", true),
+		ack(77, BranchDone), AppendActed(nil, &Acted{ID: testID(77), Branch: 3}),
 		AppendOpen(nil, checkedOpen), AppendOpen(nil, &Open{ID: actingStep.ID, TimeoutMs: 9, IdleMs: 5}), AppendEnlist(nil, actingStep),
 		AppendPutService(nil, actingService),
 	)
@@ -109,12 +109,12 @@ func TestActionsSurviveSnapshots(t *testing.T) {
 			t.Fatal(err)
 		}
 		for id, x := range s.txns {
-			if x.Acts() && !reflect.DeepEqual(got.Get(id).Branches, x.Branches) {
+			if x.HasActions() && !reflect.DeepEqual(got.Get(id).Branches, x.Branches) {
 				t.Fatalf("%+v is restored as %+v", x, got.Get(id))
 			}
 		}
-		if got.Mail() != s.Mail() || !reflect.DeepEqual(got.Posted(), s.Posted()) {
-			t.Fatalf("outbox %v is restored as %v", s.Posted(), got.Posted())
+		if got.TotalOutboxSize() != s.TotalOutboxSize() || !reflect.DeepEqual(got.OutboxIDs(), s.OutboxIDs()) {
+			t.Fatalf("outbox %v is restored as %v", s.OutboxIDs(), got.OutboxIDs())
 		}
 		if f := got.ForgottenActions("mail"); testID(70).Less(f) {
 			t.Fatalf("forgotten below %s", f)
@@ -125,13 +125,13 @@ func TestActionsSurviveSnapshots(t *testing.T) {
 		restore(snapshotOf(withEntry(t, s, c)))
 	}
 	for k := kindBoot; k <= lastKind; k++ {
-		if k.needs() == LevelActions && !seen[k] {
+		if k.minLevel() == LevelActions && !seen[k] {
 			t.Errorf("no record of kind %d", k)
 		}
 	}
-	backup, err := Reincarnate(Reincarnation{Cluster: s.cluster, Incarnation: 3, ExpireMs: epochMs + sagaMs}, snapshotOf(s))
-	if err != nil || len(s.Posted()) != 2 {
-		t.Fatal(err, s.Posted())
+	backup, err := RestoreSnapshots(RestoreOptions{Cluster: s.cluster, Incarnation: 3, ExpireMs: epochMs + sagaMs}, snapshotOf(s))
+	if err != nil || len(s.OutboxIDs()) != 2 {
+		t.Fatal(err, s.OutboxIDs())
 	}
 	restore(backup[0])
 }
@@ -139,7 +139,7 @@ func TestActionsSurviveSnapshots(t *testing.T) {
 func TestRestoreRejectsInvalidActions(t *testing.T) {
 	for name, damage := range map[string]func(*State){
 		"after a nonexistent branch": func(s *State) { s.txns[testID(70)].Branches[2].After = []uint32{4} },
-		"posted, but no call":        func(s *State) { s.txns[testID(74)].Branches[0].Fate = FatePosted },
+		"posted, but no call":        func(s *State) { s.txns[testID(74)].Branches[0].Status = BranchInOutbox },
 		"one phase":                  func(s *State) { s.txns[testID(70)].OnePhase = true },
 	} {
 		s := actingState(t)
@@ -174,17 +174,17 @@ func TestSagasAreForgotten(t *testing.T) {
 	end := func(n uint32) {
 		var random [10]byte
 		binary.BigEndian.PutUint32(random[:], n)
-		x := &Txn{ID: txnid.New(epochMs, random), endedLogMs: s.nowMs, Branches: []Branch{{Act: &Action{}, Fate: FateDone}}}
+		x := &Txn{ID: txnid.New(epochMs, random), endedLogMs: s.nowMs, Branches: []Branch{{Action: &Action{}, Status: BranchDone}}}
 		s.txns[x.ID] = x
 		s.keep(x)
 	}
 	for n := range uint32(maxSagas) {
 		end(n)
 	}
-	if s.Due(s.nowMs+sagaMs-1) || !s.Due(s.nowMs+sagaMs) {
+	if s.ForgetDue(s.nowMs+sagaMs-1) || !s.ForgetDue(s.nowMs+sagaMs) {
 		t.Error("not due after exactly a day")
 	}
-	if end(maxSagas); !s.Due(s.nowMs) {
+	if end(maxSagas); !s.ForgetDue(s.nowMs) {
 		t.Error("forgetting is not due above the limit")
 	}
 	if withEntry(t, s, AppendForget(nil, Forget{Count: 9, EndedBeforeMs: s.nowMs})); s.sagas.len() != maxSagas {

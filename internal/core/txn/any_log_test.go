@@ -61,9 +61,9 @@ type bounds struct {
 }
 
 func boundsOf(s *txn.State) bounds {
-	b := bounds{s.MembersVersion(), s.LogMs(), s.Watermark(), []txnid.ID{s.Forgotten()}}
+	b := bounds{s.MembersVersion(), s.LogMs(), s.Watermark(), []txnid.ID{s.ForgottenBelow()}}
 	for _, name := range records.Services {
-		b.forgotten = append(b.forgotten, s.ForgottenAt(name))
+		b.forgotten = append(b.forgotten, s.ForgottenBelowAt(name))
 	}
 	return b
 }

@@ -10,13 +10,13 @@ import (
 )
 
 func ownedOfEach() [][]byte {
-	transfer := AppendAudit(nil, &Audit{Deed: DeedTransfer, Subject: "shard 0", Detail: "after term 1", By: "ops"})
+	transfer := AppendAudit(nil, &Audit{Action: AuditTransfer, Subject: "shard 0", Detail: "after term 1", By: "ops"})
 	return [][]byte{
 		AppendLevel(nil, LevelOwners),
 		AppendBegin(AppendOwned(nil, "shop"), beginOf(testID(90), []string{"z=9"})),
 		AppendOpen(AppendOwned(nil, "shop"), &Open{ID: testID(91), TimeoutMs: 1000, IdleMs: 500}),
 		AppendOpen(AppendOwned(nil, "mall"), &Open{ID: testID(91), TimeoutMs: 1000, IdleMs: 500}),
-		AppendAbort(nil, AbortCmd{ID: testID(91), Reason: reason.ClientRollback, Audit: &Audit{Deed: DeedRollback, Subject: testID(91).String(), By: "ops", Reason: "why"}}),
+		AppendAbort(nil, AbortCmd{ID: testID(91), Reason: reason.ClientRollback, Audit: &Audit{Action: AuditRollback, Subject: testID(91).String(), By: "ops", Reason: "why"}}),
 		transfer, transfer,
 	}
 }
@@ -25,7 +25,7 @@ func ownedState(t testing.TB) *State { return withEntry(t, busyState(t), ownedOf
 
 func TestOwnersAndTrailAreInBackups(t *testing.T) {
 	s := ownedState(t)
-	s = restoredFrom(t, []*State{s}, Reincarnation{Cluster: s.cluster, Incarnation: 3})[0]
+	s = restoredFrom(t, []*State{s}, RestoreOptions{Cluster: s.cluster, Incarnation: 3})[0]
 	for _, want := range []string{"t90 by shop preparing", "t91 by shop aborted", `audit 1 rollback t91 by ops "why"`, "audit 2 transfer", "audit 3 restore"} {
 		if !strings.Contains(short(s.String()), want) {
 			t.Errorf("no %q in\n%s", want, short(s.String()))
@@ -36,10 +36,10 @@ func TestOwnersAndTrailAreInBackups(t *testing.T) {
 func TestRegistrationsDoNotEvictOtherAuditEntries(t *testing.T) {
 	var commands [][]byte
 	for i := range 4 * MaxAudited { // each registration is sent twice
-		commands = append(commands, AppendPutService(AppendAudited(nil, &Audit{Deed: DeedRegister, Subject: "y"}), &Service{Name: "y", PrepareURL: strconv.Itoa(i / 2)}))
+		commands = append(commands, AppendPutService(AppendAudited(nil, &Audit{Action: AuditRegister, Subject: "y"}), &Service{Name: "y", PrepareURL: strconv.Itoa(i / 2)}))
 	}
-	trail := withEntry(t, ownedState(t), commands...).Trail()
-	if len(trail) != 2+MaxAudited || trail[0].Deed != DeedRollback || trail[2].Number != 3+MaxAudited {
+	trail := withEntry(t, ownedState(t), commands...).AuditTrail()
+	if len(trail) != 2+MaxAudited || trail[0].Action != AuditRollback || trail[2].Number != 3+MaxAudited {
 		t.Errorf("%d entries: %+v, %+v", len(trail), trail[0], trail[2])
 	}
 }
@@ -49,7 +49,7 @@ func TestMalformedWrappersHalt(t *testing.T) {
 		"owned twice":  AppendOpen(AppendOwned(AppendOwned(nil, "a"), "b"), &Open{}),
 		"owned seal":   AppendSeal(AppendOwned(nil, "a"), testID(1)),
 		"long name":    AppendOpen(AppendOwned(nil, strings.Repeat("a", MaxNameBytes+1)), &Open{}),
-		"unknown deed": AppendAudit(nil, &Audit{Deed: DeedResolveLost + 1}),
+		"unknown deed": AppendAudit(nil, &Audit{Action: AuditResolveLost + 1}),
 	} {
 		var effects []Effect
 		if err := ownedState(t).Apply(100, 1, entryOf(command), &effects); !errors.Is(err, ErrFormat) || len(effects) > 0 {

@@ -6,7 +6,7 @@ func TestRestoreKeepsWhereTheBackupEnded(t *testing.T) {
 	s := level12State(t) // transactions 1 to 3 of this state are decided by local commits
 	s.booted = true
 	s.watermark = testID(0).UnixMs()
-	change := Reincarnation{Cluster: s.cluster, Incarnation: 9, ExpireMs: testID(99).UnixMs()}
+	change := RestoreOptions{Cluster: s.cluster, Incarnation: 9, ExpireMs: testID(99).UnixMs()}
 	restored := restoredFrom(t, []*State{s}, change)[0]
 	for n, want := range []bool{false, false, false, false, true} {
 		if got := restored.BackupExtents().Lack(testID(n)); got != want {

@@ -26,7 +26,7 @@ func transferOf(n int) *Begin {
 	for _, service := range []string{"a", "b"} {
 		b.Branches = append(b.Branches, BeginBranch{Service: service, Generation: 1, Ops: [][]byte{payload}})
 	}
-	b.Locks = lock.Fold([]lock.Need{{Key: "a/" + key, Mode: lock.X}, {Key: "b/" + key, Mode: lock.X}})
+	b.Locks = lock.Normalize([]lock.Need{{Key: "a/" + key, Mode: lock.X}, {Key: "b/" + key, Mode: lock.X}})
 	return b
 }
 
@@ -67,7 +67,7 @@ func applyCommits(b testing.TB, s *State, n int) {
 
 func applyAcks(b testing.TB, s *State, n int) {
 	applyAll(b, s, 2*n, func(dst []byte, i int) []byte {
-		return AppendAck(dst, Ack{ID: benchID(i / 2), Branch: uint32(i % 2), Fate: FateDone})
+		return AppendAck(dst, Ack{ID: benchID(i / 2), Branch: uint32(i % 2), Status: BranchDone})
 	})
 }
 
@@ -103,7 +103,7 @@ func BenchmarkApply(b *testing.B) {
 func BenchmarkEncode(b *testing.B) {
 	begin := transferOf(1)
 	commit := Commit{ID: begin.ID, Enlisted: 2, Yes: []uint32{0, 1}}
-	ack := Ack{ID: begin.ID, Branch: 1, Fate: FateDone}
+	ack := Ack{ID: begin.ID, Branch: 1, Status: BranchDone}
 	abort := AbortCmd{ID: begin.ID, Reason: reason.VotedNo, Message: "insufficient funds", Service: "a"}
 	for name, encode := range map[string]func([]byte) []byte{
 		"begin":  func(dst []byte) []byte { return AppendBegin(dst, begin) },

@@ -27,9 +27,9 @@ type Capture struct {
 	done     []*Txn
 	deferred [2]byID
 	sagas    []*Txn
-	// posted has the ended transactions with undelivered messages, except those that are listed in hazards. The method
+	// outbox has the ended transactions with undelivered messages, except those that are listed in hazards. The method
 	// layout sorts them later, outside the shard's event loop.
-	posted []*Txn
+	outbox []*Txn
 	level  uint32
 }
 
@@ -44,7 +44,7 @@ func (s *State) Capture() *Capture {
 	c.head = s.appendHead(make([]byte, 0, 4096+256*s.live), &c.shared)
 	if s.level >= LevelActions {
 		c.sagas = slices.Clone(s.sagas.items[s.sagas.head:])
-		c.posted = s.outboxOnly()
+		c.outbox = s.outboxOnly()
 	}
 	for _, id := range s.hazards {
 		c.hazards = append(c.hazards, s.txns[id])
@@ -93,9 +93,9 @@ func (c *Capture) layout() layout {
 		lists = append(lists, c.deferred[0].sorted(), c.deferred[1].sorted())
 	}
 	if c.level >= LevelActions {
-		posted := slices.Clone(c.posted)
-		slices.SortFunc(posted, func(a, b *Txn) int { return bytes.Compare(a.ID[:], b.ID[:]) })
-		lists = append(lists, c.sagas, posted)
+		inOutbox := slices.Clone(c.outbox)
+		slices.SortFunc(inOutbox, func(a, b *Txn) int { return bytes.Compare(a.ID[:], b.ID[:]) })
+		lists = append(lists, c.sagas, inOutbox)
 	}
 	sections := make([]section, 0, 2*len(c.shared)+1+len(lists))
 	from := 0

@@ -17,14 +17,14 @@ func bulkyState(t *testing.T, n, payloadBytes int) *State {
 	payload := make([]byte, payloadBytes)
 	for i := range 2 * n {
 		_, _ = random.Read(payload) // never fails
-		message := BeginBranch{Service: "bus", Generation: 1, Ops: [][]byte{payload}, Act: &Action{Name: "publish", Kind: Retriable}}
+		message := BeginBranch{Service: "bus", Generation: 1, Ops: [][]byte{payload}, Action: &Action{Name: "publish", Kind: Retriable}}
 		withEntry(t, s, AppendBegin(nil, &Begin{ID: testID(i), Branches: []BeginBranch{message, {Service: "db", Generation: 2}}}))
 		if i%2 == 1 {
 			withEntry(t, s, AppendCommit(nil, Commit{ID: testID(i), Enlisted: 2, Yes: []uint32{0}, ReadOnly: []uint32{1}}))
 		}
 	}
-	if s.Live() != n || len(s.Posted()) != n {
-		t.Fatalf("%d open and %d in the outbox, want %d of each", s.Live(), len(s.Posted()), n)
+	if s.Live() != n || len(s.OutboxIDs()) != n {
+		t.Fatalf("%d open and %d in the outbox, want %d of each", s.Live(), len(s.OutboxIDs()), n)
 	}
 	return s
 }
@@ -38,7 +38,7 @@ func TestCaptureKeepsItsBytesWhileTheStateChanges(t *testing.T) {
 		}
 		x := s.Capture().Index()
 		for i := range 40 {
-			withEntry(t, s, AppendAbort(nil, AbortCmd{ID: testID(i), Reason: reason.Timeout}), AppendAck(nil, Ack{ID: testID(i), Fate: FateDone}))
+			withEntry(t, s, AppendAbort(nil, AbortCmd{ID: testID(i), Reason: reason.Timeout}), AppendAck(nil, Ack{ID: testID(i), Status: BranchDone}))
 		}
 		size := int64(len(want))
 		if x.Size() != size {

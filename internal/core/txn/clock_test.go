@@ -120,15 +120,15 @@ func TestFastClockDoesNotExpireCurrentIDs(t *testing.T) {
 		}
 		if at >= 15*minuteMs {
 			inItsTime := at >= ahead && at < ahead+16*minuteMs
-			if c.s.past(wall) && !inItsTime {
+			if c.s.timestampExpired(wall) && !inItsTime {
 				t.Fatalf("after %d minutes, ids from a correct clock are expired: the watermark is %d minutes ahead", at/minuteMs, (c.s.Watermark()-wall)/minuteMs)
 			}
 			c.end(wall, c.s.IDTimeMs(wall))
 		}
-		if kept := c.s.Done() + c.s.Aside(); kept > 100 {
+		if kept := c.s.Done() + c.s.Deferred(); kept > 100 {
 			t.Fatalf("after %d minutes, %d outcomes are retained, want at most 100", at/minuteMs, kept)
 		}
-		if c.s.past(c.s.IDTimeMs(wall)) {
+		if c.s.timestampExpired(c.s.IDTimeMs(wall)) {
 			t.Fatalf("after %d minutes the coordinator's own ids are expired", at/minuteMs)
 		}
 	}
@@ -144,10 +144,10 @@ func b2i(b bool) int {
 // Past clock skew must not make a transaction look younger at any shard.
 func TestAgeUsesWallClock(t *testing.T) {
 	home, table := newClocked(t, 0, epochMs+2*hourMs), newClocked(t, 1, epochMs)
-	key := lock.Fold([]lock.Need{{Key: "s/k", Mode: lock.X}})
+	key := lock.Normalize([]lock.Need{{Key: "s/k", Mode: lock.X}})
 	branches := []BeginBranch{{Service: "s", Generation: 1, Ops: [][]byte{{1}}}}
 	begin := func(c *clocked, at uint64, v *Begin) txnid.ID {
-		v.ID, v.TimeoutMs, v.Branches = txnid.New(at, [10]byte{}).At(c.s.shard, 2), 10_000, branches
+		v.ID, v.TimeoutMs, v.Branches = txnid.New(at, [10]byte{}).WithHome(c.s.shard, 2), 10_000, branches
 		c.apply(at, AppendBegin(nil, v))
 		return v.ID
 	}
@@ -157,7 +157,7 @@ func TestAgeUsesWallClock(t *testing.T) {
 	older := begin(home, now+1, &Begin{Foreign: []LockPart{{Shard: 1, Needs: key}}})
 	table.apply(now+1, AppendClaim(nil, &ClaimCmd{ID: older, AgeMs: home.s.Get(older).AgeMs, Request: 1, Whole: true, Needs: key}))
 	younger := begin(table, now+2, &Begin{Locks: key})
-	table.apply(now+3, AppendCommit(nil, Commit{ID: first, Enlisted: 1, Yes: []uint32{0}}), AppendAck(nil, Ack{ID: first, Fate: FateDone}))
+	table.apply(now+3, AppendCommit(nil, Commit{ID: first, Enlisted: 1, Yes: []uint32{0}}), AppendAck(nil, Ack{ID: first, Status: BranchDone}))
 	if !table.s.ForeignClaim(older).Granted {
 		t.Errorf("%s is served before %s, which began earlier", younger, older)
 	}
@@ -170,7 +170,7 @@ func TestRestoreWithAFastClockKeepsNewIDsValid(t *testing.T) {
 	c.apply(epochMs, AppendBoot(nil, Boot{Incarnation: 1, Shards: 2}))
 	other := newClocked(t, 1, epochMs)
 	other.apply(epochMs, AppendBoot(nil, Boot{Incarnation: 1, Shard: 1, Shards: 2}))
-	c.s = restoredFrom(t, []*State{c.s, other.s}, Reincarnation{Incarnation: 2, ExpireMs: epochMs + 2*hourMs})[0]
+	c.s = restoredFrom(t, []*State{c.s, other.s}, RestoreOptions{Incarnation: 2, ExpireMs: epochMs + 2*hourMs})[0]
 	c.lead(epochMs + 1000)
 	id := c.end(epochMs+1000, c.s.IDTimeMs(epochMs+1000))
 	if c.s.Get(id) == nil {
@@ -195,7 +195,7 @@ func TestRemovedServicesDoNotGrowSnapshots(t *testing.T) {
 		registry.apply(epochMs, AppendDrainService(nil, name))
 		other.apply(epochMs, AppendDrainHere(nil, name, generation))
 		registry.apply(epochMs, AppendRemoveService(nil, name))
-		if other.s.Admits(name, generation) != reason.ServiceDraining || !other.s.DrainedHere(name, generation) || other.s.Admits(name, generation+1) != "" {
+		if other.s.BranchRejection(name, generation) != reason.ServiceDraining || !other.s.DrainedHere(name, generation) || other.s.BranchRejection(name, generation+1) != "" {
 			t.Fatalf("generation %d of %s is mistaken for another", generation, name)
 		}
 	}
@@ -241,18 +241,18 @@ func TestStuckTransactionDelaysCleanupOnlyAtItsService(t *testing.T) {
 	c.end(epochMs+minuteMs, epochMs+minuteMs)
 	c.apply(epochMs+2*minuteMs, AppendForget(nil, Forget{Count: 1}))
 	all := txnid.Floor(epochMs + minuteMs + 1)
-	if got := [2]txnid.ID{c.s.ForgottenAt("alive"), c.s.ForgottenAt("dead")}; got != [2]txnid.ID{stuck, stuck} {
+	if got := [2]txnid.ID{c.s.ForgottenBelowAt("alive"), c.s.ForgottenBelowAt("dead")}; got != [2]txnid.ID{stuck, stuck} {
 		t.Errorf("before any acknowledgement: %s", got)
 	}
-	c.apply(epochMs+2*minuteMs, AppendAck(nil, Ack{ID: stuck, Branch: 1, Fate: FateDone}))
-	if got := [4]txnid.ID{c.s.ForgottenAt("alive"), c.s.ForgottenAt("dead"), c.s.ForgottenAt("new"), c.s.Forgotten()}; got != [4]txnid.ID{all, stuck, all, stuck} {
+	c.apply(epochMs+2*minuteMs, AppendAck(nil, Ack{ID: stuck, Branch: 1, Status: BranchDone}))
+	if got := [4]txnid.ID{c.s.ForgottenBelowAt("alive"), c.s.ForgottenBelowAt("dead"), c.s.ForgottenBelowAt("new"), c.s.ForgottenBelow()}; got != [4]txnid.ID{all, stuck, all, stuck} {
 		t.Errorf("one service has acknowledged: %s", got)
 	}
 	open := txnid.New(epochMs+minuteMs+1, [10]byte{1})
 	c.apply(epochMs+3*minuteMs, AppendOpen(nil, &Open{ID: open, TimeoutMs: 1000}))
 	c.end(epochMs+3*minuteMs, epochMs+minuteMs+30_000)
 	c.apply(epochMs+4*minuteMs, AppendForget(nil, Forget{Count: 1}))
-	if got := c.s.ForgottenAt("alive"); got != open {
+	if got := c.s.ForgottenBelowAt("alive"); got != open {
 		t.Errorf("while %s is open and may call any service: %s", open, got)
 	}
 }

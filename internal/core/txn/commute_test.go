@@ -10,7 +10,7 @@ import (
 )
 
 func level11OfEach() [][]byte {
-	locks := lock.Fold([]lock.Need{{Key: "db/hot", Mode: lock.C}})
+	locks := lock.Normalize([]lock.Need{{Key: "db/hot", Mode: lock.C}})
 	begin := &Begin{ID: testID(1), Branches: []BeginBranch{{Service: "db", Generation: 9, Ops: [][]byte{{'1'}, {'2'}}, Commuting: []uint32{1}}}, Locks: locks}
 	return [][]byte{
 		AppendLevel(nil, LevelCommute),

@@ -66,7 +66,7 @@ func (v *Service) inheritRate(old *Service) {
 func (s *State) applyOnlyRate(put *Service) {
 	old := s.services[put.Name]
 	if old == nil {
-		s.emit(Effect{Kind: EffectServiceRefused, Name: put.Name, Reason: reason.UnknownService})
+		s.emit(Effect{Kind: EffectServiceRejected, Name: put.Name, Reason: reason.UnknownService})
 		return
 	}
 	v := *old

@@ -33,10 +33,10 @@ func (s *State) applyDoubt(c Doubt) {
 		return
 	}
 	b := &t.Branches[c.Branch]
-	if !b.undoable() || b.Fate != FateFinishing || b.Act.Progress != Started {
+	if !b.undoable() || b.Status != BranchFinishing || b.Action.Progress != Started {
 		return
 	}
-	a := *b.Act
+	a := *b.Action
 	a.Progress = Doubted
 	a.Result = []byte(c.Reason)
 	s.replaceAction(b, &a)
@@ -46,5 +46,5 @@ func (s *State) applyDoubt(c Doubt) {
 // unsent reports whether c is a valid ACK for a started action whose calls never reached the service.
 func (s *State) unsent(t *Txn, c Ack) bool {
 	b := &t.Branches[c.Branch]
-	return s.level >= LevelDoubt && c.Fate == FateNeverContacted && b.undoable() && b.Act.Progress == Started
+	return s.level >= LevelDoubt && c.Status == BranchNeverContacted && b.undoable() && b.Action.Progress == Started
 }

@@ -14,7 +14,7 @@ var extendedService = &Service{Name: "pay", InDoubtURL: "http://pay/in-doubt", A
 
 // level8OfEach returns commands that include every kind of record that LevelDoubt added.
 func level8OfEach() [][]byte {
-	act := BeginBranch{Service: "saga", Generation: 9, Ops: [][]byte{[]byte("1")}, Act: &Action{Name: "act", Kind: Undoable}}
+	act := BeginBranch{Service: "saga", Generation: 9, Ops: [][]byte{[]byte("1")}, Action: &Action{Name: "act", Kind: Undoable}}
 	id := testID(96)
 	return [][]byte{
 		AppendLevel(nil, LevelDoubt), AppendPutService(nil, extendedService), AppendEndPause(nil),
@@ -22,7 +22,7 @@ func level8OfEach() [][]byte {
 		AppendActed(nil, &Acted{ID: id, Result: []byte(`"key"`), Masked: []byte(`"***"`)}),
 		AppendAbort(nil, AbortCmd{ID: id, Reason: reason.VotedNo, Retryable: true}),
 		AppendDoubt(nil, Doubt{ID: id, Branch: 1, Reason: "busy"}),
-		AppendAck(nil, Ack{ID: id, Branch: 2, Fate: FateNeverContacted}),
+		AppendAck(nil, Ack{ID: id, Branch: 2, Status: BranchNeverContacted}),
 	}
 }
 
@@ -35,7 +35,7 @@ func TestLogLevel8StateSurvivesSnapshots(t *testing.T) {
 		}
 		withEntry(t, s, c)
 	}
-	for k := kindPutExtended; k.needs() == LevelDoubt; k++ {
+	for k := kindPutExtended; k.minLevel() == LevelDoubt; k++ {
 		if !seen[k] {
 			t.Errorf("no record of kind %d", k)
 		}
@@ -48,7 +48,7 @@ func TestLogLevel8StateSurvivesSnapshots(t *testing.T) {
 	if !reflect.DeepEqual(x, s.Get(x.ID)) || !reflect.DeepEqual(v.Actions, extendedService.Actions) || v.InDoubtURL != extendedService.InDoubtURL {
 		t.Errorf("restored as %+v and %+v", x, v)
 	}
-	if b := x.Branches; !x.Abort.Retryable || !x.StrictOrder || !bytes.Equal(b[0].Act.Displayed(), []byte(`"***"`)) || b[1].Act.Progress != Doubted || b[2].Fate != FateNeverContacted {
+	if b := x.Branches; !x.Abort.Retryable || !x.StrictOrder || !bytes.Equal(b[0].Action.Displayed(), []byte(`"***"`)) || b[1].Action.Progress != Doubted || b[2].Status != BranchNeverContacted {
 		t.Errorf("%s", got)
 	}
 	if got.Get(testID(95)).StrictOrder {

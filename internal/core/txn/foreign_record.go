@@ -128,7 +128,7 @@ func (s *State) appendClaims(dst []byte) []byte {
 		f := s.claims[id]
 		dst = append(dst, id[:]...)
 		dst = uv(uv(uv(dst, f.AgeMs), uint64(f.Request)), f.Token)
-		dst = flag(flag(flag(flag(dst, f.OneShot), f.Granted), f.AskedToGiveWay), f.Releasing)
+		dst = flag(flag(flag(flag(dst, f.OneShot), f.Granted), f.YieldRequested), f.Releasing)
 	}
 	return dst
 }
@@ -142,7 +142,7 @@ func (s *State) restoreClaims(r *reader) {
 			Token:          r.uint(),
 			OneShot:        r.bool(),
 			Granted:        r.bool(),
-			AskedToGiveWay: r.bool(),
+			YieldRequested: r.bool(),
 			Releasing:      r.bool(),
 		}
 		s.claims[f.ID] = f

@@ -30,7 +30,7 @@ func oneOfEach() [][]byte {
 		AppendBegin(nil, b),
 		AppendCommit(nil, Commit{ID: testID(1), Enlisted: 2, Yes: []uint32{1}, ReadOnly: []uint32{0}}),
 		AppendAbort(nil, AbortCmd{ID: testID(2), Reason: reason.ClientRollback, Message: "m", Service: "a", Refused: true}),
-		AppendAck(nil, Ack{ID: testID(1), Branch: 1, Fate: FateHazardUnknown}),
+		AppendAck(nil, Ack{ID: testID(1), Branch: 1, Status: BranchHazardUnknown}),
 		AppendForget(nil, Forget{Count: 3, EndedBeforeMs: epochMs}),
 		AppendPutService(nil, &Service{Name: "c", PrepareURL: "http://c/p", Resources: []string{"r"}, Capabilities: OnePhase | Tombstone, MaxInFlight: 9, PrepareTimeoutMs: 3000}),
 		AppendDrainService(nil, "c"),
@@ -41,7 +41,7 @@ func oneOfEach() [][]byte {
 
 // newerOfEach returns the record kinds added in later versions.
 func newerOfEach() [][]byte {
-	needs := lock.Fold([]lock.Need{{Key: "a/k", Mode: lock.X}})
+	needs := lock.Normalize([]lock.Need{{Key: "a/k", Mode: lock.X}})
 	return [][]byte{
 		AppendLevel(nil, Level),
 		AppendOpen(nil, &Open{ID: testID(30), Digest: [32]byte{1}, TimeoutMs: 1000, IdleMs: 500, RetryOf: testID(31), TraceParent: "tp"}),
@@ -72,7 +72,7 @@ func newerOfEach() [][]byte {
 
 // spreadOfEach returns the record kinds used only with several shards.
 func spreadOfEach() [][]byte {
-	parts := []LockPart{{Shard: 1, Needs: lock.Fold([]lock.Need{{Key: "b/k", Mode: lock.S}})}, {Shard: 2, Needs: lock.Fold([]lock.Need{{Key: "c", Mode: lock.X}})}}
+	parts := []LockPart{{Shard: 1, Needs: lock.Normalize([]lock.Need{{Key: "b/k", Mode: lock.S}})}, {Shard: 2, Needs: lock.Normalize([]lock.Need{{Key: "c", Mode: lock.X}})}}
 	b := beginOf(testID(60), []string{"a", "b", "c", "X", "a/k"})
 	b.Foreign = parts
 	return [][]byte{
@@ -186,7 +186,7 @@ func FuzzRestore(f *testing.F) {
 		for _, id := range s.LiveIDs() {
 			commands = append(commands, AppendAbort(nil, AbortCmd{ID: id, Reason: reason.Timeout, Refused: true}))
 			for i := range s.Get(id).Branches {
-				commands = append(commands, AppendAck(nil, Ack{ID: id, Branch: uint32(i), Fate: FateDone}))
+				commands = append(commands, AppendAck(nil, Ack{ID: id, Branch: uint32(i), Status: BranchDone}))
 			}
 		}
 		entry := entryOf(commands...)
@@ -236,7 +236,7 @@ func TestRoundTrip(t *testing.T) {
 	if cluster, incarnation := s.Cluster(); cluster != [16]byte{7} || incarnation != 2 || s.Term() != 1 {
 		t.Errorf("BOOT, LEAD: %v %d, term %d", cluster, incarnation, s.Term())
 	}
-	if one.Branches[0].Fate != FateReadOnly || one.Branches[1].Fate != FateHazardUnknown || one.Status != Committed || one.Resolution != "looked at it" {
+	if one.Branches[0].Status != BranchReadOnly || one.Branches[1].Status != BranchHazardUnknown || one.Status != Committed || one.Resolution != "looked at it" {
 		t.Errorf("COMMIT, ACK, RESOLVE: %+v", one)
 	}
 	if want := (Abort{Reason: reason.ClientRollback, Message: "m", Service: "a"}); *two.Abort != want {
@@ -297,7 +297,7 @@ func TestRoundTripOfLaterKinds(t *testing.T) {
 func TestSplitLocksMapsKeysToShardsConsistently(t *testing.T) {
 	const shards = 5
 	partitions := func(service string) uint32 { return map[string]uint32{"p": 3, "wide": 1000}[service] }
-	set := lock.Fold([]lock.Need{{Key: "a/k/l", Mode: lock.X}, {Key: "a-b", Mode: lock.S}, {Key: "p/x", Mode: lock.X}, {Key: "p/y/z", Mode: lock.S}, {Key: "p/w", Mode: lock.X}, {Key: "wide/1", Mode: lock.S}})
+	set := lock.Normalize([]lock.Need{{Key: "a/k/l", Mode: lock.X}, {Key: "a-b", Mode: lock.S}, {Key: "p/x", Mode: lock.X}, {Key: "p/y/z", Mode: lock.S}, {Key: "p/w", Mode: lock.X}, {Key: "wide/1", Mode: lock.S}})
 	where := map[string]uint32{}
 	for _, p := range SplitLocks(set, partitions, shards) {
 		for i, n := range p.Needs {
@@ -323,7 +323,7 @@ func TestSplitLocksMapsKeysToShardsConsistently(t *testing.T) {
 		}
 	}
 	for service, n := range map[string]int{"a": 1, "p": 3, "wide": shards} {
-		parts := SplitLocks(lock.Fold([]lock.Need{{Key: service, Mode: lock.X}}), partitions, shards)
+		parts := SplitLocks(lock.Normalize([]lock.Need{{Key: service, Mode: lock.X}}), partitions, shards)
 		if len(parts) != n {
 			t.Errorf("%s as a whole: %v", service, parts)
 		}
@@ -342,7 +342,7 @@ func TestRestoreRejectsStrayLocks(t *testing.T) {
 		"claim without a transaction":   func(s *State) { s.locks.Claim(testID(40), epochMs, []lock.Need{{Key: "z", Mode: lock.X}}) },
 		"claim of an ended transaction": func(s *State) { s.locks.Claim(testID(2), epochMs, []lock.Need{{Key: "z", Mode: lock.X}}) },
 		"decided but waiting": func(s *State) {
-			s.txns[testID(12)].Status, s.txns[testID(12)].Branches[0].Fate = Committing, FateFinishing
+			s.txns[testID(12)].Status, s.txns[testID(12)].Branches[0].Status = Committing, BranchFinishing
 		},
 		"holder without hasClaim": func(s *State) { s.txns[testID(11)].hasClaim = false },
 	} {
@@ -402,7 +402,7 @@ func TestTruncatedMessagesAreValidUTF8(t *testing.T) {
 	var effects []Effect
 	begin := AppendBegin(nil, beginOf(testID(1), []string{"a"}))
 	commands := [][]byte{
-		begin, AppendCommit(nil, Commit{ID: testID(1), Enlisted: 1, Yes: []uint32{0}}), AppendAck(nil, Ack{ID: testID(1), Fate: FateHazardUnknown}),
+		begin, AppendCommit(nil, Commit{ID: testID(1), Enlisted: 1, Yes: []uint32{0}}), AppendAck(nil, Ack{ID: testID(1), Status: BranchHazardUnknown}),
 		AppendResolve(nil, testID(1), "x"+long), AppendAbort(nil, AbortCmd{ID: testID(2), Reason: reason.Timeout, Message: "x" + long}),
 	}
 	if err := s.Apply(1, 1, entryOf(commands...), &effects); err != nil {

@@ -23,7 +23,7 @@ func backupWithBatch(t *testing.T) (logs []*clocked, batch, bystander txnid.ID) 
 }
 
 func TestOlderTransactionWaitsForGuessedKeys(t *testing.T) {
-	foreign, own := testID(1).At(0, 2), testID(1).At(1, 2)
+	foreign, own := testID(1).WithHome(0, 2), testID(1).WithHome(1, 2)
 	// In the backup, the older transaction's lock request has either not reached the lock shard, or waits behind a
 	// foreign claim that the restore drops.
 	for name, request := range map[string]func(logs []*clocked, key string) txnid.ID{
@@ -38,7 +38,7 @@ func TestOlderTransactionWaitsForGuessedKeys(t *testing.T) {
 			return foreign
 		},
 		"a second step at the service": func(logs []*clocked, key string) txnid.ID {
-			logs[1].apply(epochMs, AppendClaim(nil, &ClaimCmd{ID: testID(2).At(0, 2), Request: 1, Needs: exclusive(key)}))
+			logs[1].apply(epochMs, AppendClaim(nil, &ClaimCmd{ID: testID(2).WithHome(0, 2), Request: 1, Needs: exclusive(key)}))
 			logs[1].takeSteps(&Enlist{ID: own, Step: 1, Locks: exclusive("a/own", "b/own")}, &Enlist{ID: own, Step: 2, Locks: exclusive(key)})
 			return own
 		},
@@ -76,7 +76,7 @@ func TestGuessedKeysLastUntilTheirServiceIsReleased(t *testing.T) {
 		key    string
 		behind []txnid.ID
 	}{{"a/0", nil}, {"a/other", []txnid.ID{bystander}}, {"b/batch", []txnid.ID{batch}}} {
-		id := testID(1+i).At(0, 2)
+		id := testID(1+i).WithHome(0, 2)
 		table.apply(epochMs, AppendClaim(nil, &ClaimCmd{ID: id, AgeMs: 1, Request: 1, Whole: true, Needs: exclusive(c.key)}))
 		if _, behind, _ := table.s.Waiting(id, 9); !slices.Equal(behind, c.behind) {
 			t.Errorf("a request for %s waits for %v, want %v", c.key, behind, c.behind)

@@ -26,7 +26,7 @@ func openCommand(id txnid.ID) []byte {
 
 // stepAt returns a step with one operation at the service "db".
 func stepAt(id txnid.ID, number uint32, own bool, locks ...lock.Need) []byte {
-	return AppendEnlist(nil, &Enlist{ID: id, Step: number, Branches: []EnlistBranch{{Service: "db", Generation: 9, Own: own}}, Ops: []EnlistOp{{}}, Locks: lock.Fold(locks)})
+	return AppendEnlist(nil, &Enlist{ID: id, Step: number, Branches: []EnlistBranch{{Service: "db", Generation: 9, Own: own}}, Ops: []EnlistOp{{}}, Locks: lock.Normalize(locks)})
 }
 
 func level10OfEach() [][]byte {
@@ -158,7 +158,7 @@ func TestOwnBranchIsAloneAtItsService(t *testing.T) {
 		"a second one":          stepAt(testID(1), 2, true),
 		"after an operation":    stepAt(testID(2), 2, true),
 	} {
-		if e := applyCommands(t, s, command)[0]; e.Kind != EffectStepRefused || e.Reason != reason.OwnBranchExists {
+		if e := applyCommands(t, s, command)[0]; e.Kind != EffectStepRejected || e.Reason != reason.OwnBranchExists {
 			t.Errorf("%s: %+v", name, e)
 		}
 	}
@@ -174,10 +174,10 @@ func TestAbortReachesOwnBranchOnceGranted(t *testing.T) {
 	applyCommands(t, s, stepAt(testID(2), 1, true, lock.Need{Key: "db/orders/1", Mode: lock.X}))
 	for _, c := range []struct {
 		id   txnid.ID
-		want Fate
-	}{{testID(2), FateNeverContacted}, {testID(1), FateFinishing}} {
+		want BranchStatus
+	}{{testID(2), BranchNeverContacted}, {testID(1), BranchFinishing}} {
 		applyCommands(t, s, AppendAbort(nil, AbortCmd{ID: c.id, Reason: reason.ClientRollback}))
-		if got := s.Get(c.id).Branches[0].Fate; got != c.want {
+		if got := s.Get(c.id).Branches[0].Status; got != c.want {
 			t.Errorf("got %s, want %s", got, c.want)
 		}
 	}
@@ -212,7 +212,7 @@ func TestForgottenTransactionsGetSequenceNumbers(t *testing.T) {
 	if got := forget(4); !slices.Equal(got, []uint64{3}) || s.NumberedFromMs() != startMs+2 || s.ExpiredThroughMs() != startMs+4 {
 		t.Errorf("after a snapshot: %v, from %d through %d", got, s.NumberedFromMs(), s.ExpiredThroughMs())
 	}
-	s = restoredFrom(t, []*State{s}, Reincarnation{Incarnation: 2, ExpireMs: startMs + 10})[0]
+	s = restoredFrom(t, []*State{s}, RestoreOptions{Incarnation: 2, ExpireMs: startMs + 10})[0]
 	if got := forget(11); !slices.Equal(got, []uint64{1}) || s.NumberedFromMs() != startMs+11 {
 		t.Errorf("after a restore: %v, from %d", got, s.NumberedFromMs())
 	}

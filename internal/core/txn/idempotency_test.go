@@ -19,7 +19,7 @@ func TestReshardingKeepsKeysAndTheirUse(t *testing.T) {
 	if err := old.Apply(1, 1, entry, new([]Effect)); err != nil {
 		t.Fatal(err)
 	}
-	states := restoredFrom(t, []*State{old}, Reincarnation{Incarnation: 2, Shards: shards})
+	states := restoredFrom(t, []*State{old}, RestoreOptions{Incarnation: 2, Shards: shards})
 	for i := range uint32(shards) {
 		s := states[i]
 		if holds, home := s.KeyHolder("shop", key) != nil, i == id.Shard(shards); holds != home || !s.KeysUsed() {

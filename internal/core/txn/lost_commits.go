@@ -125,7 +125,7 @@ func (r *reader) compared() *Compared {
 func (s *State) applyCompared(c *Compared) {
 	service := s.services[c.Service]
 	if service == nil || service.Generation != c.Generation {
-		s.emit(Effect{Kind: EffectServiceRefused, Name: c.Service, Reason: reason.UnknownService})
+		s.emit(Effect{Kind: EffectServiceRejected, Name: c.Service, Reason: reason.UnknownService})
 		return
 	}
 	v := service.Verification
@@ -181,12 +181,12 @@ func AppendResolveLost(dst []byte, service string, count uint64) []byte {
 func (s *State) applyResolveLost(name string, count uint64) {
 	service := s.services[name]
 	if service == nil {
-		s.emit(Effect{Kind: EffectServiceRefused, Name: name, Reason: reason.UnknownService})
+		s.emit(Effect{Kind: EffectServiceRejected, Name: name, Reason: reason.UnknownService})
 		return
 	}
 	old := &service.Verification
 	if listed := uint64(len(old.Lost)); listed > 0 && listed != count { // accept an empty list, because the command may be a retry
-		s.emit(Effect{Kind: EffectServiceRefused, Name: name, Reason: reason.LostCommitsChanged, Service: service})
+		s.emit(Effect{Kind: EffectServiceRejected, Name: name, Reason: reason.LostCommitsChanged, Service: service})
 		return
 	}
 	v := Verification{Run: old.Run, Resolved: unionOfIDs(old.Resolved, old.Lost), ResolvedThrough: old.ResolvedThrough}

@@ -3,7 +3,7 @@ package txn
 import "testing"
 
 func TestZoneOfAMemberIsLoggedAndSurvivesASnapshot(t *testing.T) {
-	put := AppendPutMember(AppendAudited(nil, &Audit{Deed: DeedDrain, Subject: "n1@1"}), &Member{ID: "n1@1", Name: "n1", Zone: "eu-1a"})
+	put := AppendPutMember(AppendAudited(nil, &Audit{Action: AuditDrain, Subject: "n1@1"}), &Member{ID: "n1@1", Name: "n1", Zone: "eu-1a"})
 	if got := CommandLevel(put); got != LevelZones {
 		t.Errorf("the record needs level %d", got)
 	}

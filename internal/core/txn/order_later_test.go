@@ -8,7 +8,7 @@ import (
 // orderLaterOfEach has the records of a local commit that takes its ticket late, up to its commit.
 func orderLaterOfEach() [][]byte {
 	id := testID(1)
-	check := BeginBranch{Service: "shop", Generation: 1, Ops: [][]byte{{'2'}}, Act: &Action{Name: "check", Kind: Check}}
+	check := BeginBranch{Service: "shop", Generation: 1, Ops: [][]byte{{'2'}}, Action: &Action{Name: "check", Kind: Check}}
 	begin := &Begin{ID: id, TimeoutMs: 1000, LocalIdleMs: 500, OrderLater: true, Branches: []BeginBranch{publish(localKey), check}}
 	return [][]byte{
 		AppendLevel(nil, LevelOrderLater), AppendBegin(nil, begin), AppendReady(nil, id, nil), AppendChecked(nil, id, LocalCommitted),

@@ -21,21 +21,21 @@ func keyAt(shard uint32) string {
 }
 
 func publish(order string) BeginBranch {
-	return BeginBranch{Service: "bus", Generation: 9, Ops: [][]byte{[]byte("1")}, Act: &Action{Name: "publish", Kind: Retriable, Validate: true, Order: order}}
+	return BeginBranch{Service: "bus", Generation: 9, Ops: [][]byte{[]byte("1")}, Action: &Action{Name: "publish", Kind: Retriable, Validate: true, Order: order}}
 }
 
 var validatingService = &Service{Name: "bus", Actions: []ServiceAction{{Name: "publish", DoURL: "http://bus/do", ValidateURL: "http://bus/validate"}}}
 
 // level9OfEach has every record of LevelOrder, for shard 0 of 2.
 func level9OfEach() [][]byte {
-	own, open, other := testID(1).At(0, 2), testID(2).At(0, 2), testID(3).At(1, 2)
+	own, open, other := testID(1).WithHome(0, 2), testID(2).WithHome(0, 2), testID(3).WithHome(1, 2)
 	return [][]byte{
 		AppendLevel(nil, LevelOrder), AppendPutService(nil, validatingService),
 		AppendBegin(nil, &Begin{ID: own, TimeoutMs: 1000, Branches: []BeginBranch{publish(localKey), publish(foreignKey)}}),
 		AppendTicket(nil, own, 5*MaxShards+1),
 		AppendCommit(nil, Commit{ID: own, Enlisted: 2, Yes: []uint32{0, 1}}),
 		AppendOpen(nil, &Open{ID: open, TimeoutMs: 1000, IdleMs: 1000}),
-		AppendEnlist(nil, &Enlist{ID: open, Step: 1, Branches: []EnlistBranch{{Service: "bus", Generation: 9}}, Ops: []EnlistOp{{Payload: []byte("1"), Act: publish(localKey).Act}}}),
+		AppendEnlist(nil, &Enlist{ID: open, Step: 1, Branches: []EnlistBranch{{Service: "bus", Generation: 9}}, Ops: []EnlistOp{{Payload: []byte("1"), Action: publish(localKey).Action}}}),
 		AppendReserve(nil, &QueuePlace{ID: other, Keys: []string{"bus/" + localKey, "bus/z"}}),
 		AppendDequeue(nil, other, []string{"bus/z"}),
 		AppendRemoveInstance(nil, "bus", "none"), AppendFence(nil, "other", 12, 3), AppendSettleVersion(nil, "bus", 1, 1),
@@ -60,7 +60,7 @@ func TestLogLevel9StateSurvivesSnapshots(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	own := got.Get(testID(1).At(0, 2))
+	own := got.Get(testID(1).WithHome(0, 2))
 	if !bytes.Equal(snapshotOf(got), snapshotOf(s)) || !reflect.DeepEqual(own, s.Get(own.ID)) || !reflect.DeepEqual(got.Service("bus").Actions, validatingService.Actions) {
 		t.Errorf("restored as:\n%s", got)
 	}
@@ -107,7 +107,7 @@ func TestWrappersAcceptEveryEncoding(t *testing.T) {
 		var r *reader
 		switch kindNames[k] {
 		case "PUT_SERVICE":
-			r = &reader{b: append(AppendAudited(nil, &Audit{Deed: DeedRegister, Subject: "bus"})[1:], byte(k))}
+			r = &reader{b: append(AppendAudited(nil, &Audit{Action: AuditRegister, Subject: "bus"})[1:], byte(k))}
 			r.audited()
 		case "BEGIN", "OPEN":
 			r = &reader{b: append(AppendOwned(nil, "shop")[1:], byte(k))}

@@ -15,7 +15,7 @@ func TestPreviousLevelReplicaRejectsNewerRecords(t *testing.T) {
 	}
 	var newest [][]byte
 	for k := kindBoot; k <= lastKind; k++ {
-		if k.needs() == levelTop {
+		if k.minLevel() == levelTop {
 			newest = append(newest, []byte{byte(k)})
 		}
 		for g, spec := range tags {

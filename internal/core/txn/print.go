@@ -54,7 +54,7 @@ func (s *State) String() string {
 		for _, v := range []struct {
 			on   bool
 			text string
-		}{{f.OneShot, " whole"}, {f.Granted, " granted"}, {f.AskedToGiveWay, " asked to give way"}, {f.Releasing, " over"}} {
+		}{{f.OneShot, " whole"}, {f.Granted, " granted"}, {f.YieldRequested, " asked to give way"}, {f.Releasing, " over"}} {
 			if v.on {
 				b.WriteString(v.text)
 			}
@@ -108,8 +108,8 @@ func printTxn(b *strings.Builder, t *Txn) {
 	}
 	for i := range t.Branches {
 		br := &t.Branches[i]
-		fmt.Fprintf(b, " [%d %s %s", i+1, br.Service, br.Fate)
-		if a := br.Act; a != nil {
+		fmt.Fprintf(b, " [%d %s %s", i+1, br.Service, br.Status)
+		if a := br.Action; a != nil {
 			fmt.Fprintf(b, " %s %s %s", a.Kind, a.Name, a.Progress)
 		}
 		if n := len(br.ExecuteOps); n > 0 {
@@ -129,7 +129,7 @@ func printTxn(b *strings.Builder, t *Txn) {
 		}
 		if v := br.Settled; v != nil {
 			fmt.Fprintf(b, " settled as %s", map[bool]string{true: "committed", false: "rolled back"}[v.Committed])
-			if v.Denied {
+			if v.Contradicted {
 				b.WriteString(", denied")
 			}
 		}
@@ -151,23 +151,23 @@ func (s *State) Check() error {
 	if err := s.locks.Check(); err != nil {
 		return err
 	}
-	if got := s.live + len(s.hazards) + s.done.len() + s.sagas.len() + len(s.outboxOnly()) + s.Aside(); got != len(s.txns) {
+	if got := s.live + len(s.hazards) + s.done.len() + s.sagas.len() + len(s.outboxOnly()) + s.Deferred(); got != len(s.txns) {
 		return fmt.Errorf("%d records, but %d live, %d hazards, %d done, %d of actions alone, %d posted and %d aside",
-			len(s.txns), s.live, len(s.hazards), s.done.len(), s.sagas.len(), len(s.outboxOnly()), s.Aside())
+			len(s.txns), s.live, len(s.hazards), s.done.len(), s.sagas.len(), len(s.outboxOnly()), s.Deferred())
 	}
-	var live, claims, owed, settled, posted int
+	var live, claims, keptBytes, settled, inOutbox int
 	open, messages := map[string]int{}, map[string]int{}
 	errs := []error{s.checkMembers(), s.checkUndoBytes(), s.checkQueues(), s.checkKeyHolders(), s.checkMemory()}
 	for id, t := range s.txns { // order does not matter: every record is checked
 		if err := s.checkTxn(t); err != nil {
 			errs = append(errs, fmt.Errorf("transaction %s: %w", id, err))
 		}
-		owed += t.owedBytes()
+		keptBytes += t.keptPayloadBytes()
 		if t.settled() {
 			settled++
 		}
-		if t.Status.Ended() && t.Posted() {
-			posted++
+		if t.Status.Ended() && t.InOutbox() {
+			inOutbox++
 		}
 		for i := range t.Branches {
 			if service := t.Branches[i].Service; t.firstAtService(i) && (!t.Status.Ended() || t.hasMessageFor(service)) {
@@ -185,14 +185,14 @@ func (s *State) Check() error {
 			claims++
 		}
 	}
-	if owed != s.owedBytes {
-		errs = append(errs, fmt.Errorf("%d bytes of payloads of decided branches, counted %d", owed, s.owedBytes))
+	if keptBytes != s.keptPayloadBytes {
+		errs = append(errs, fmt.Errorf("%d bytes of payloads of decided branches, counted %d", keptBytes, s.keptPayloadBytes))
 	}
 	if settled != len(s.withSettledBranch) {
 		errs = append(errs, fmt.Errorf("%d transactions with settled branches, listed %d", settled, len(s.withSettledBranch)))
 	}
-	if posted != len(s.outbox) {
-		errs = append(errs, fmt.Errorf("%d transactions with posted actions, listed %d", posted, len(s.outbox)))
+	if inOutbox != len(s.outbox) {
+		errs = append(errs, fmt.Errorf("%d transactions with posted actions, listed %d", inOutbox, len(s.outbox)))
 	}
 	if live != s.live {
 		errs = append(errs, fmt.Errorf("%d live transactions, counted %d", live, s.live))
@@ -209,7 +209,7 @@ func (s *State) Check() error {
 			errs = append(errs, fmt.Errorf("claim of %s: granted %v, but not in the table", id, f.Granted))
 		}
 	}
-	for name, v := range s.served { // order does not matter: every service is checked
+	for name, v := range s.serviceEntries { // order does not matter: every service is checked
 		if v.open != open[name] {
 			errs = append(errs, fmt.Errorf("service %s: %d open transactions, counted %d", name, open[name], v.open))
 		}
@@ -223,11 +223,11 @@ func (s *State) Check() error {
 func (s *State) checkTxn(t *Txn) error {
 	finishing := 0
 	for i := range t.Branches {
-		f := t.Branches[i].Fate
-		if f == FateFinishing {
+		f := t.Branches[i].Status
+		if f == BranchFinishing {
 			finishing++
 		}
-		if t.Status.Decided() == (f == FateOpen) {
+		if t.Status.Decided() == (f == BranchOpen) {
 			return fmt.Errorf("%s with a branch %s", t.Status, f)
 		}
 	}

@@ -44,7 +44,7 @@ func CheckFinal(s *State, decided map[txnid.ID]bool) error {
 // neededBelow checks that a service is not allowed to forget a transaction for which it may
 // still be called.
 func neededBelow(s *State, service string) error {
-	f := s.ForgottenAt(service)
+	f := s.ForgottenBelowAt(service)
 	for _, id := range s.LiveIDs() {
 		// A transaction with a check is exempt: it can add only messages, and ForgottenActions is the bound for messages.
 		if t := s.Get(id); id.Less(f) && (t.Interactive && t.Status == Active && t.CheckBranch() < 0 || s.mayCall(id, service)) {
@@ -55,7 +55,7 @@ func neededBelow(s *State, service string) error {
 }
 
 func boundedByF(s *State, nowMs uint64) error {
-	f := s.Forgotten()
+	f := s.ForgottenBelow()
 	for _, id := range s.LiveIDs() {
 		if id.Less(f) {
 			return fmt.Errorf("%s is open and below F %s", id, f)
@@ -70,7 +70,7 @@ func boundedByF(s *State, nowMs uint64) error {
 	if s.Level() < LevelClocks && s.Watermark() > nowMs-WatermarkLagMs {
 		return fmt.Errorf("W %d is less than %d ms behind %d", s.Watermark(), WatermarkLagMs, nowMs)
 	}
-	if s.past(s.IDTimeMs(nowMs)) {
+	if s.timestampExpired(s.IDTimeMs(nowMs)) {
 		return fmt.Errorf("new ids are made of %d, which are expired: W is %d, beyond it %v", s.IDTimeMs(nowMs), s.Watermark(), s.expiredAbove)
 	}
 	return nil
@@ -93,7 +93,7 @@ func TestEndedTransactionsLeaveNothing(t *testing.T) {
 	for i := 1; i < n; i++ {
 		id := benchID(i)
 		apply(AppendBegin(nil, transferOf(i)), AppendAbort(nil, AbortCmd{ID: id, Reason: reason.Timeout}),
-			AppendAck(nil, Ack{ID: id, Branch: 0, Fate: FateDone}), AppendAck(nil, Ack{ID: id, Branch: 1, Fate: FateDone}))
+			AppendAck(nil, Ack{ID: id, Branch: 0, Status: BranchDone}), AppendAck(nil, Ack{ID: id, Branch: 1, Status: BranchDone}))
 	}
 	if s.Live() != 1 || len(s.LiveIDs()) != 1 || s.LiveIDs()[0] != benchID(0) {
 		t.Fatalf("%d live: %v", s.Live(), s.LiveIDs())
@@ -108,7 +108,7 @@ func TestEndedTransactionsLeaveNothing(t *testing.T) {
 func TestRaisedLogLevelAppliesToExistingWaiters(t *testing.T) {
 	s := New(0, 1)
 	var effects []Effect
-	needs := lock.Fold([]lock.Need{{Key: "a/k", Mode: lock.X}})
+	needs := lock.Normalize([]lock.Need{{Key: "a/k", Mode: lock.X}})
 	for i, commands := range [][][]byte{
 		{AppendOpen(nil, &Open{ID: testID(1), TimeoutMs: 1000}), AppendOpen(nil, &Open{ID: testID(2), TimeoutMs: 1000})},
 		{AppendEnlist(nil, &Enlist{ID: testID(2), Step: 1, Locks: needs}), AppendEnlist(nil, &Enlist{ID: testID(1), Step: 1, Locks: needs})},
@@ -151,7 +151,7 @@ func TestStepsAreLimitedInNumberBytesAndLocks(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i := range effects {
-			if k := effects[i].Kind; k == EffectStepTaken || k == EffectStepRefused {
+			if k := effects[i].Kind; k == EffectStepTaken || k == EffectStepRejected {
 				last = &effects[i]
 			}
 		}
@@ -165,7 +165,7 @@ func TestStepsAreLimitedInNumberBytesAndLocks(t *testing.T) {
 		for k := range keys {
 			needs = append(needs, lock.Need{Key: fmt.Sprintf("a/%d-%d", step, k), Mode: lock.X})
 		}
-		c.Locks = lock.Fold(needs)
+		c.Locks = lock.Normalize(needs)
 		e := apply(func(b []byte) []byte { return AppendEnlist(b, c) })
 		if step%1000 == 1 { // this scans the whole state
 			if err := st.Check(); err != nil {
@@ -222,7 +222,7 @@ func TestStepsAreLimitedInNumberBytesAndLocks(t *testing.T) {
 // Every reachable state must be restorable from its snapshot.
 func TestSnapshotWithLocksAtManyServicesIsRestorable(t *testing.T) {
 	s := New(0, 2)
-	id := txnid.New(1_750_000_000_000, [10]byte{1}).At(0, 2)
+	id := txnid.New(1_750_000_000_000, [10]byte{1}).WithHome(0, 2)
 	var needs []lock.Need
 	for i := range MaxBranches + 1 {
 		needs = append(needs, lock.Need{Key: fmt.Sprintf("s%05d", i), Mode: lock.S})

@@ -21,7 +21,7 @@ func salvaged(t *testing.T, logs []*clocked, tail ...[]byte) []*State {
 	if err := Reconcile(states, tails); err != nil {
 		t.Fatal(err)
 	}
-	return restoredFrom(t, states, Reincarnation{Cluster: [16]byte{7}, Incarnation: 2, ExpireMs: epochMs + 3_600_000, Pause: true})
+	return restoredFrom(t, states, RestoreOptions{Cluster: [16]byte{7}, Incarnation: 2, ExpireMs: epochMs + 3_600_000, Pause: true})
 }
 
 func TestTailDecidesNothing(t *testing.T) {
@@ -29,7 +29,7 @@ func TestTailDecidesNothing(t *testing.T) {
 	begin := func(words string, actions ...*Action) *Begin {
 		b := beginOf(id, strings.Fields(words))
 		for i, a := range actions {
-			b.Branches[len(b.Branches)-len(actions)+i].Act = a
+			b.Branches[len(b.Branches)-len(actions)+i].Action = a
 		}
 		return b
 	}
@@ -42,7 +42,9 @@ func TestTailDecidesNothing(t *testing.T) {
 		return AppendCommit(nil, Commit{ID: id, Enlisted: uint32(len(branches)), Yes: branches})
 	}
 	abort := AppendAbort(nil, AbortCmd{ID: id, Reason: reason.Timeout, Code: "late"})
-	ack := func(branch uint32, f Fate) []byte { return AppendAck(nil, Ack{ID: id, Branch: branch, Fate: f}) }
+	ack := func(branch uint32, f BranchStatus) []byte {
+		return AppendAck(nil, Ack{ID: id, Branch: branch, Status: f})
+	}
 	acted, settle := AppendActed(nil, &Acted{ID: id}), AppendSettle(nil, SettleCmd{ID: id})
 	list := func(commands ...[]byte) [][]byte { return commands }
 
@@ -61,12 +63,12 @@ func TestTailDecidesNothing(t *testing.T) {
 		"a seal":                   {list(AppendOpen(nil, &Open{ID: id, TimeoutMs: 1, IdleMs: 1})), list(AppendSeal(nil, id)), "active restored"},
 		"a result that aborts":     {list(saga), list(slices.Concat(abort, acted)), "preparing restored open unanswered"},
 		"a refusal after an abort": {list(saga, abort), list(AppendActed(nil, &Acted{ID: id, Refused: true})), "aborting finishing unanswered"},
-		"an undelivered action":    {list(saga, abort), list(ack(0, FateNeverContacted)), "aborting finishing unanswered"},
+		"an undelivered action":    {list(saga, abort), list(ack(0, BranchNeverContacted)), "aborting finishing unanswered"},
 		"a local commit": {
 			list(AppendBegin(nil, local)), list(AppendReady(nil, id, nil), AppendChecked(nil, id, LocalCommitted)), "preparing restored open open",
 		},
 
-		"acknowledgements":  {list(two, commit(0, 1)), list(ack(0, FateDone), ack(1, FateDone)), "committed done done"},
+		"acknowledgements":  {list(two, commit(0, 1)), list(ack(0, BranchDone), ack(1, BranchDone)), "committed done done"},
 		"a delivery":        {list(mail, commit(0)), list(acted), "committed done"},
 		"a dropped message": {list(mail, commit(0)), list(settle), "committed dropped"},
 		"forgetting":        {list(mail, commit(0), acted), list(AppendForget(nil, Forget{Count: 9})), "committed done"},
@@ -92,8 +94,8 @@ func outline(t *Txn) string {
 		text += " restored"
 	}
 	for i := range t.Branches {
-		text += " " + t.Branches[i].Fate.String()
-		if a := t.Branches[i].Act; a != nil && a.Unanswered() {
+		text += " " + t.Branches[i].Status.String()
+		if a := t.Branches[i].Action; a != nil && a.Unanswered() {
 			text += " unanswered"
 		}
 	}
@@ -104,13 +106,13 @@ func exclusive(keys ...string) (needs []lock.Need) {
 	for _, key := range keys {
 		needs = append(needs, lock.Need{Key: key, Mode: lock.X})
 	}
-	return lock.Fold(needs)
+	return lock.Normalize(needs)
 }
 
 // prepareWithLocksAt makes transaction n Preparing at its home shard. The home records that the given shard has granted
 // the keys, with token as its grant counter.
 func prepareWithLocksAt(home *clocked, n int, shard uint32, token uint64, keys ...string) txnid.ID {
-	b := beginOf(testID(n).At(home.s.shard, home.s.shards), []string{"a"})
+	b := beginOf(testID(n).WithHome(home.s.shard, home.s.shards), []string{"a"})
 	b.Foreign = []LockPart{{Shard: shard, Needs: exclusive(keys...)}}
 	home.apply(epochMs, AppendBegin(nil, b), AppendLocked(nil, Locked{ID: b.ID, Shard: shard, Request: 1, Token: token}))
 	return b.ID
@@ -120,13 +122,13 @@ func TestLocksAreRebuiltFromTheHomes(t *testing.T) {
 	logs := bootedShards(t, 3)
 	// The log of shard 2, the lock shard, ends earliest. It still shows own as the holder of a/1, and shard 0 still
 	// shows earlier as the holder of a/2. Shard 1 shows that both keys were then granted to later.
-	own, unknown := beginOf(testID(1).At(2, 3), []string{"a", "X", "a/1"}), testID(2).At(0, 3)
+	own, unknown := beginOf(testID(1).WithHome(2, 3), []string{"a", "X", "a/1"}), testID(2).WithHome(0, 3)
 	logs[2].apply(epochMs, AppendBegin(nil, own), AppendClaim(nil, &ClaimCmd{ID: unknown, Request: 1, Whole: true, Needs: exclusive("a/3")}))
 	earlier := prepareWithLocksAt(logs[0], 3, 2, 10, "a/2")
 	later := prepareWithLocksAt(logs[1], 4, 2, 20, "a/1", "a/2")
 	// A transaction that begins in the uncommitted tail of a log must wait for the locks in the rebuilt table.
 	holder := prepareWithLocksAt(logs[1], 5, 0, 30, "a/4")
-	waiter := beginOf(testID(6).At(0, 3), []string{"a", "X", "a/4"})
+	waiter := beginOf(testID(6).WithHome(0, 3), []string{"a", "X", "a/4"})
 
 	states := salvaged(t, logs, AppendBegin(nil, waiter))
 	for id, want := range map[txnid.ID][]string{later: {"a/1", "a/2"}, earlier: nil, own.ID: nil, unknown: nil} {
@@ -158,11 +160,11 @@ func TestHomeThatOmitsKeysLocksTheirService(t *testing.T) {
 
 func TestMessageOfATailQueuesBehindCommittedOnes(t *testing.T) {
 	logs := bootedShards(t, 2)
-	first := testID(1).At(1, 2)
+	first := testID(1).WithHome(1, 2)
 	logs[1].apply(epochMs,
 		AppendBegin(nil, &Begin{ID: first, TimeoutMs: 1000, Branches: []BeginBranch{publish(localKey)}}),
 		AppendTicket(nil, first, 5*MaxShards), AppendCommit(nil, Commit{ID: first, Enlisted: 1, Yes: []uint32{0}}))
-	second := beginOf(testID(2).At(0, 2), []string{"a", "one-phase"}) // one-phase, so its BEGIN also assigns its ticket
+	second := beginOf(testID(2).WithHome(0, 2), []string{"a", "one-phase"}) // one-phase, so its BEGIN also assigns its ticket
 	second.Branches = append(second.Branches, publish(localKey))
 
 	s := salvaged(t, logs, AppendBegin(nil, second))[0]
@@ -177,11 +179,11 @@ func TestShardsFollowARegistryThatEndsEarlier(t *testing.T) {
 		logs[0].apply(epochMs, AppendPutService(nil, &Service{Name: name, PrepareURL: "http://s/p"}))
 	}
 	logs[1].apply(epochMs, AppendDrainHere(nil, "drained", 1),
-		AppendBegin(nil, beginOf(testID(1).At(1, 2), []string{"replaced=3", "new=70000"})))
+		AppendBegin(nil, beginOf(testID(1).WithHome(1, 2), []string{"replaced=3", "new=70000"})))
 
 	states := salvaged(t, logs)
 	for _, v := range states[0].Services() {
-		if why := states[1].Admits(v.Name, v.Generation); why != "" {
+		if why := states[1].BranchRejection(v.Name, v.Generation); why != "" {
 			t.Errorf("shard 1 rejects %s with %s", v.Name, why)
 		}
 	}

@@ -15,7 +15,7 @@ import (
 // level 7 than it does from level 8 on.
 func level7State(t testing.TB) *State {
 	act := func(inOrder bool) BeginBranch {
-		return BeginBranch{Service: "saga", Generation: 9, Ops: [][]byte{[]byte("1")}, Act: &Action{Name: "act", Kind: Undoable, InOrder: inOrder}}
+		return BeginBranch{Service: "saga", Generation: 9, Ops: [][]byte{[]byte("1")}, Action: &Action{Name: "act", Kind: Undoable, InOrder: inOrder}}
 	}
 	saga := &Begin{ID: testID(95), TimeoutMs: 1000, Branches: []BeginBranch{act(true), act(false), act(true)}}
 	return withEntry(t, busyState(t), slices.Concat(actionsOfEach(), ownedOfEach(), [][]byte{AppendBegin(nil, saga), AppendActed(nil, &Acted{ID: saga.ID, Branch: 1})})...)
@@ -29,7 +29,7 @@ func TestLevel7IsAppliedAsReleased(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := level7State(t)
-	if !bytes.Equal(snapshotOf(s), released) || s.Get(testID(95)).Branches[2].Act.Progress != Started {
+	if !bytes.Equal(snapshotOf(s), released) || s.Get(testID(95)).Branches[2].Action.Progress != Started {
 		t.Errorf("state differs from the released snapshot:\n%s", s)
 	}
 	if s, err = Restore(0, 1, released); err != nil || !bytes.Equal(snapshotOf(s), released) {
@@ -39,7 +39,7 @@ func TestLevel7IsAppliedAsReleased(t *testing.T) {
 
 // level9State has every record of order queues and instances, and transactions whose keys later levels record.
 func level9State(t testing.TB) *State {
-	locked := &Begin{ID: testID(7).At(0, 2), TimeoutMs: 1000, Branches: []BeginBranch{publish(localKey)}, Locks: lock.Fold([]lock.Need{{Key: "bus/a", Mode: lock.X}})}
+	locked := &Begin{ID: testID(7).WithHome(0, 2), TimeoutMs: 1000, Branches: []BeginBranch{publish(localKey)}, Locks: lock.Normalize([]lock.Need{{Key: "bus/a", Mode: lock.X}})}
 	instance := &Service{Name: "bus", Instance: "one", Actions: []ServiceAction{{Name: "publish", DoURL: "http://one/do"}}}
 	return withEntry(t, New(0, 2), append(level9OfEach(), AppendBegin(nil, locked), AppendPutService(nil, instance))...)
 }
@@ -58,7 +58,7 @@ func level12State(t testing.TB) *State {
 	begin := func(id txnid.ID) []byte {
 		return AppendBegin(nil, &Begin{ID: id, TimeoutMs: 1000, LocalIdleMs: 500, Branches: []BeginBranch{
 			{Service: "shop", Generation: generation, Ops: [][]byte{{'1'}}},
-			{Service: "shop", Generation: generation, Ops: [][]byte{{'2'}}, Act: &Action{Name: "check", Kind: Check}},
+			{Service: "shop", Generation: generation, Ops: [][]byte{{'2'}}, Action: &Action{Name: "check", Kind: Check}},
 		}})
 	}
 	lost := &Compared{Service: "shop", Generation: generation, Run: NoRun, Caveat: "why", Lost: []txnid.ID{testID(9)}, Aborted: true}

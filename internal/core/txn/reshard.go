@@ -23,7 +23,7 @@ import (
 // shards yet. The first watermark (forgotten_below) that a new shard sends also covers ids that belonged to other
 // shards. That is safe, because all those ids have ended or expired.
 //
-// Shards other than 0 start with an empty State.served. They need its old entries only to detect stale copies of the
+// Shards other than 0 start with an empty State.serviceEntries. They need its old entries only to detect stale copies of the
 // registry, and no node of the restored cluster has a stale copy.
 
 // Unfinished counts the work in progress that prevents a change in the number of shards.
@@ -94,7 +94,7 @@ func reshard(old []*State, shards uint32) ([]*State, error) {
 	}
 	registry := states[0]
 	registry.services = old[0].services
-	registry.served = old[0].served
+	registry.serviceEntries = old[0].serviceEntries
 	registry.lastGeneration = old[0].lastGeneration
 	registry.replicas = old[0].replicas
 	registry.membersChangedAt = registry.applied
@@ -179,7 +179,7 @@ func moveOutcomes(old, states []*State) {
 		t.Foreign = nil // Foreign has the numbers of old shards, which have already released the transaction's locks
 		for i := range t.Branches {
 			if b := &t.Branches[i]; b.opsBytes() > 0 {
-				s.keepOps(t, b) // the payloads from several old shards must now fit in one shard's MaxOwedBytes
+				s.keepOps(t, b) // the payloads from several old shards must now fit in one shard's MaxKeptPayloadBytes
 			}
 		}
 		s.txns[t.ID] = t

@@ -37,7 +37,7 @@ func backedUp(t *testing.T, logs []*clocked) (states []*State) {
 }
 
 // restoredFrom restores a backup, and returns the states as the first node reads them.
-func restoredFrom(t *testing.T, backup []*State, change Reincarnation) []*State {
+func restoredFrom(t *testing.T, backup []*State, change RestoreOptions) []*State {
 	t.Helper()
 	states, err := PlanRestore(backup, change)
 	if err == nil {
@@ -52,7 +52,7 @@ func restoredFrom(t *testing.T, backup []*State, change Reincarnation) []*State 
 // resharded restores a backup of the logs at the given time, with another number of shards.
 func resharded(t *testing.T, logs []*clocked, shards uint32, atMs uint64) (restored []*clocked) {
 	t.Helper()
-	change := Reincarnation{Cluster: [16]byte{7}, Incarnation: 2, ExpireMs: atMs, Shards: shards}
+	change := RestoreOptions{Cluster: [16]byte{7}, Incarnation: 2, ExpireMs: atMs, Shards: shards}
 	for _, s := range restoredFrom(t, backedUp(t, logs), change) {
 		c := &clocked{t: t, s: s, index: s.Applied(), term: 1 << 32}
 		c.lead(atMs)
@@ -143,7 +143,7 @@ func TestReshardTakesTheHighestWatermark(t *testing.T) {
 	old[1].apply(epochMs+hourMs, AppendAbort(nil, AbortCmd{ID: id, Reason: reason.ClientRollback}))
 	old[1].apply(epochMs+2*hourMs, AppendForget(nil, Forget{Count: 1}))
 	for _, c := range resharded(t, old, 3, epochMs) {
-		if c.s.Watermark() != id.UnixMs() || c.s.past(c.s.IDTimeMs(epochMs)) {
+		if c.s.Watermark() != id.UnixMs() || c.s.timestampExpired(c.s.IDTimeMs(epochMs)) {
 			t.Errorf("shard %d has the watermark %d, and dates new ids %d", c.s.shard, c.s.Watermark(), c.s.IDTimeMs(epochMs))
 		}
 	}
@@ -166,17 +166,17 @@ func TestReshardKeepsServicesCountersAndTheTrail(t *testing.T) {
 			AppendPutService(nil, &Service{Name: "gone"}), AppendDrainService(nil, "gone"), AppendRemoveService(nil, "gone"),
 			AppendPutService(nil, &Service{Name: "bus", Identity: "1f", Operations: []byte("declared"), Actions: validatingService.Actions}))
 		for i, c := range []*clocked{old[1], old[0], old[1]} {
-			c.apply(epochMs+uint64(i), AppendAudit(nil, &Audit{Deed: DeedTransfer, Detail: fmt.Sprint(i)}))
+			c.apply(epochMs+uint64(i), AppendAudit(nil, &Audit{Action: AuditTransfer, Detail: fmt.Sprint(i)}))
 		}
 		bus := old[0].s.Service("bus")
 		send := func(logs []*clocked, atMs uint64) (*Txn, string) {
 			at := OrderShard("bus/k", uint32(len(logs)))
-			id, b := txnid.Floor(atMs).At(at, uint32(len(logs))), publish("k")
+			id, b := txnid.Floor(atMs).WithHome(at, uint32(len(logs))), publish("k")
 			b.Generation, b.Version = bus.Generation, logs[0].s.Service("bus").Version
 			logs[at].apply(atMs, AppendBegin(nil, &Begin{ID: id, TimeoutMs: 1000, Branches: []BeginBranch{b}}), AppendTicket(nil, id, 0),
 				AppendCommit(nil, Commit{ID: id, Enlisted: 1, Yes: []uint32{0}}), AppendActed(nil, &Acted{ID: id}))
 			sent := logs[at].s.Get(id)
-			if sent == nil || sent.Status != Committed || sent.Posted() {
+			if sent == nil || sent.Status != Committed || sent.InOutbox() {
 				t.Fatalf("the message was not delivered: %+v", sent)
 			}
 			return sent, logs[at].s.FencingToken(sent, 0)
@@ -193,12 +193,12 @@ func TestReshardKeepsServicesCountersAndTheTrail(t *testing.T) {
 		if v := registry.Service("bus"); v.Generation != bus.Generation || v.Identity != "1f" || string(v.Operations) != "declared" || registry.replicas != 5 {
 			t.Errorf("the registry has %+v and %d replicas", v, registry.replicas)
 		}
-		if why := registry.Admits("gone", 1); why != reason.UnknownService {
+		if why := registry.BranchRejection("gone", 1); why != reason.UnknownService {
 			t.Errorf("a removed service gets %q", why)
 		}
 		var trail []string
 		for _, c := range restored {
-			for _, e := range c.s.Trail() {
+			for _, e := range c.s.AuditTrail() {
 				trail = append(trail, fmt.Sprintf("%d/%d %s", c.s.shard, e.Number, e.Detail))
 			}
 		}
@@ -213,20 +213,20 @@ func TestReshardKeepsServicesCountersAndTheTrail(t *testing.T) {
 }
 
 func TestReshardRejectsUnfinishedWork(t *testing.T) {
-	own, other := testID(1).At(1, 2), testID(2).At(0, 2)
+	own, other := testID(1).WithHome(1, 2), testID(2).WithHome(0, 2)
 	commit := AppendCommit(nil, Commit{ID: own, Enlisted: 1, Yes: []uint32{0}})
 	begin := AppendBegin(nil, beginOf(own, []string{"a"}))
 	for want, commands := range map[Unfinished][][]byte{
 		{Open: 1}:    {begin},
-		{Hazards: 1}: {begin, commit, AppendAck(nil, Ack{ID: own, Fate: FateHazardUnknown})},
+		{Hazards: 1}: {begin, commit, AppendAck(nil, Ack{ID: own, Status: BranchHazardUnknown})},
 		{Outbox: 1}:  {AppendBegin(nil, &Begin{ID: own, TimeoutMs: 1000, Branches: []BeginBranch{publish("")}}), commit},
-		{Claims: 1}:  {AppendClaim(nil, &ClaimCmd{ID: other, Request: 1, Needs: lock.Fold([]lock.Need{{Key: "a/k", Mode: lock.X}})})},
+		{Claims: 1}:  {AppendClaim(nil, &ClaimCmd{ID: other, Request: 1, Needs: lock.Normalize([]lock.Need{{Key: "a/k", Mode: lock.X}})})},
 		{Queued: 1}:  {AppendReserve(nil, &QueuePlace{ID: other, Keys: []string{"bus/k"}})},
 	} {
 		old := bootedShards(t, 2)
 		old[1].apply(epochMs, commands...)
 		var unfinished *UnfinishedError
-		if _, err := PlanRestore(backedUp(t, old), Reincarnation{Shards: 3}); !errors.As(err, &unfinished) || unfinished.Unfinished != want {
+		if _, err := PlanRestore(backedUp(t, old), RestoreOptions{Shards: 3}); !errors.As(err, &unfinished) || unfinished.Unfinished != want {
 			t.Errorf("%s: %v", want, err)
 		}
 	}
@@ -240,7 +240,7 @@ func TestReshardRejectsMismatchedInput(t *testing.T) {
 		"no shard": nil, "a missing shard": states[:1], "swapped shards": {states[1], states[0]},
 		"a shard without a leader": {states[0], New(1, 2)}, "a shard of another cluster": {states[0], foreign},
 	} {
-		if _, err := PlanRestore(old, Reincarnation{Cluster: [16]byte{7}, Incarnation: 2, Shards: 3}); err == nil {
+		if _, err := PlanRestore(old, RestoreOptions{Cluster: [16]byte{7}, Incarnation: 2, Shards: 3}); err == nil {
 			t.Errorf("%s is accepted", name)
 		}
 	}

@@ -8,12 +8,12 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
-var secondIncarnation = Reincarnation{Cluster: [16]byte{7}, Incarnation: 2}
+var secondIncarnation = RestoreOptions{Cluster: [16]byte{7}, Incarnation: 2}
 
 // The backup captures the home shard while a transaction's first lock request is unanswered, and captures the lock
 // shard earlier or later. In each case, the restored lock shard must be able to respond to that request.
 func TestRestoredClaimRespondsToItsHome(t *testing.T) {
-	id, needs := testID(2).At(0, 2), exclusive("a/k", "db/k")
+	id, needs := testID(2).WithHome(0, 2), exclusive("a/k", "db/k")
 	claim := func(request uint32) []byte {
 		return AppendClaim(nil, &ClaimCmd{ID: id, AgeMs: 2, Request: request, Whole: true, Needs: needs})
 	}
@@ -27,7 +27,7 @@ func TestRestoredClaimRespondsToItsHome(t *testing.T) {
 			begin := beginOf(id, []string{"a", "db"})
 			begin.Foreign = []LockPart{{Shard: 1, Needs: needs}}
 			if local {
-				begin.Branches[1].Act = &Action{Name: "check", Kind: Check}
+				begin.Branches[1].Action = &Action{Name: "check", Kind: Check}
 				begin.LocalIdleMs = 1000
 			}
 			logs := bootedShards(t, 2)
@@ -48,8 +48,8 @@ func TestRestoredClaimRespondsToItsHome(t *testing.T) {
 // The old cluster has aborted the transaction while its step waited. That canceled the wait, and granted nothing.
 func TestCanceledWaitIsNotRestoredAsAGrant(t *testing.T) {
 	logs := bootedShards(t, 2)
-	id, needs := testID(2).At(0, 2), exclusive("a/k")
-	holder := beginOf(testID(1).At(1, 2), []string{"a", "X", "a/k"})
+	id, needs := testID(2).WithHome(0, 2), exclusive("a/k")
+	holder := beginOf(testID(1).WithHome(1, 2), []string{"a", "X", "a/k"})
 	logs[0].apply(epochMs, AppendOpen(nil, &Open{ID: id, TimeoutMs: 1000, IdleMs: 1000}),
 		AppendEnlist(nil, &Enlist{ID: id, Step: 1, Foreign: []LockPart{{Shard: 1, Needs: needs}}}))
 	logs[1].apply(epochMs, AppendBegin(nil, holder),
@@ -63,10 +63,10 @@ func TestCanceledWaitIsNotRestoredAsAGrant(t *testing.T) {
 
 // The transaction has aborted while its second step waited, and stays open for its rollback. It never got that step's key.
 func TestAbortedWaiterIsRestoredWithOnlyTheKeysThatItHad(t *testing.T) {
-	id := testID(2).At(0, 2)
+	id := testID(2).WithHome(0, 2)
 	had, awaited := exclusive("a/had"), exclusive("a/awaited")
 	first := AppendClaim(nil, &ClaimCmd{ID: id, AgeMs: epochMs + 1, Request: 1, Needs: had})
-	holder := testID(1).At(0, 2)
+	holder := testID(1).WithHome(0, 2)
 	waits := [][]byte{
 		AppendClaim(nil, &ClaimCmd{ID: holder, Request: 1, Needs: awaited}), first,
 		AppendClaim(nil, &ClaimCmd{ID: id, AgeMs: epochMs + 1, Request: 2, Needs: awaited}),
@@ -101,9 +101,9 @@ func TestAbortedWaiterIsRestoredWithOnlyTheKeysThatItHad(t *testing.T) {
 // to the waiter. The waiter must still get the flag Restored, because it was waiting for locks in the backup.
 func TestWaiterThatARestoreGrantsIsMarked(t *testing.T) {
 	logs := bootedShards(t, 2)
-	waiter := beginOf(testID(2).At(1, 2), []string{"a", "X", "a/k"})
+	waiter := beginOf(testID(2).WithHome(1, 2), []string{"a", "X", "a/k"})
 	logs[1].apply(epochMs,
-		AppendClaim(nil, &ClaimCmd{ID: testID(1).At(0, 2), Request: 1, Whole: true, Needs: exclusive("a/k")}), AppendBegin(nil, waiter))
+		AppendClaim(nil, &ClaimCmd{ID: testID(1).WithHome(0, 2), Request: 1, Whole: true, Needs: exclusive("a/k")}), AppendBegin(nil, waiter))
 
 	got := restoredFrom(t, backedUp(t, logs), secondIncarnation)[1].Get(waiter.ID)
 	if want := "preparing restored open"; outline(got) != want {
@@ -114,16 +114,16 @@ func TestWaiterThatARestoreGrantsIsMarked(t *testing.T) {
 // A rebuilt table may put an older transaction behind a younger one, which could close a cycle across the shards.
 func TestRestoreWoundsAYoungerClaimButAbortsNothing(t *testing.T) {
 	logs := bootedShards(t, 3)
-	older := beginOf(testID(1).At(0, 3), []string{"a", "b"})
+	older := beginOf(testID(1).WithHome(0, 3), []string{"a", "b"})
 	older.Foreign = []LockPart{{Shard: 1, Needs: exclusive("b/k")}, {Shard: 2, Needs: exclusive("a/k")}}
 	logs[0].apply(epochMs, AppendBegin(nil, older))
-	younger := testID(2).At(1, 3)
+	younger := testID(2).WithHome(1, 3)
 	logs[1].apply(epochMs+1, AppendOpen(nil, &Open{ID: younger, TimeoutMs: 1000, IdleMs: 1000}),
 		AppendEnlist(nil, &Enlist{ID: younger, Step: 1, Locks: exclusive("b/k"), Foreign: older.Foreign[1:]}),
 		AppendLocked(nil, Locked{ID: younger, Shard: 2, Request: 1, Token: 1}))
 
 	states := restoredFrom(t, backedUp(t, logs), secondIncarnation)
-	if c := states[2].ForeignClaim(younger); c == nil || !c.AskedToGiveWay {
+	if c := states[2].ForeignClaim(younger); c == nil || !c.YieldRequested {
 		t.Errorf("the younger claim is %+v, want a wounded one", c)
 	}
 	if _, behind, _ := states[1].Waiting(older.ID, 9); !slices.Equal(behind, []txnid.ID{younger}) {

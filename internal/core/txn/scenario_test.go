@@ -29,7 +29,7 @@ const epochMs = 1_750_000_000_000
 //	  boot [shard=0] [shards=1]     lead NODE
 //	  begin tN a b=G c... [one-phase] [isolated] [body=N] [S|X key]...
 //	                                branches at services, of generation G (1); keys are
-//	                                "service/key" and are folded
+//	                                "service/key" and are normalized
 //	  open tN [retry=tM] [body=N]   seal tN
 //	  enlist tN STEP [now|later SERVICE...]... [S|U|X key]... [other]
 //	                                other: with another body
@@ -108,7 +108,7 @@ func (m *machine) run(t *testing.T, d *datadriven.TestData) string {
 		return short(m.st.String())
 	case "forgotten":
 		f := "none"
-		if id := m.st.Forgotten(); !id.IsZero() {
+		if id := m.st.ForgottenBelow(); !id.IsZero() {
 			f = fmt.Sprintf("below %d ms", int64(id.UnixMs())-epochMs)
 			if m.st.Get(id) != nil {
 				f = "below " + short(id.String())
@@ -153,12 +153,12 @@ func snapshotOf(s *State) []byte {
 
 var effectNames = [...]string{
 	EffectBooted: "booted", EffectLed: "led", EffectStale: "stale", EffectBegan: "began", EffectBeginRepeated: "begin repeated",
-	EffectBeginRefused: "begin refused", EffectBlocked: "blocked", EffectGranted: "granted", EffectDecided: "decided", EffectDecisionIgnored: "decision ignored", EffectRevoked: "revoked",
+	EffectBeginRejected: "begin refused", EffectBlocked: "blocked", EffectGranted: "granted", EffectDecided: "decided", EffectDecisionIgnored: "decision ignored", EffectRevoked: "revoked",
 	EffectAcked: "acked", EffectEnded: "ended", EffectForgotten: "forgotten", EffectForgetDone: "forget done", EffectHazard: "hazard", EffectResolved: "resolved",
-	EffectServicePut: "service put", EffectServiceRefused: "service refused", EffectServiceDraining: "service draining", EffectServiceRemoved: "service removed",
-	EffectStepTaken: "step taken", EffectStepRepeated: "step repeated", EffectStepRefused: "step refused", EffectStepBlocked: "step blocked",
-	EffectStepGranted: "step granted", EffectSealed: "sealed", EffectSealRefused: "seal refused", EffectDeadlock: "deadlock: gives way",
-	EffectLevel: "level", EffectMemberPut: "member put", EffectMemberRemoved: "member removed", EffectMemberRefused: "member refused", EffectPlaced: "placed", EffectReplicas: "replicas",
+	EffectServicePut: "service put", EffectServiceRejected: "service refused", EffectServiceDraining: "service draining", EffectServiceRemoved: "service removed",
+	EffectStepTaken: "step taken", EffectStepRepeated: "step repeated", EffectStepRejected: "step refused", EffectStepBlocked: "step blocked",
+	EffectStepGranted: "step granted", EffectSealed: "sealed", EffectSealRejected: "seal refused", EffectDeadlock: "deadlock: gives way",
+	EffectLevel: "level", EffectMemberPut: "member put", EffectMemberRemoved: "member removed", EffectMemberRejected: "member refused", EffectPlaced: "placed", EffectReplicas: "replicas",
 	EffectSettled: "settled",
 }
 
@@ -170,7 +170,7 @@ func effectText(e *Effect) string {
 		text += " " + e.Txn.ID.String()
 	}
 	if e.Kind == EffectAcked || e.Kind == EffectHazard || e.Kind == EffectSettled && e.Reason == "" {
-		text += fmt.Sprintf(" branch %d %s", e.Branch, e.Txn.Branches[e.Branch].Fate)
+		text += fmt.Sprintf(" branch %d %s", e.Branch, e.Txn.Branches[e.Branch].Status)
 	}
 	if e.Txn != nil && e.Kind == EffectDecided {
 		text += " " + map[bool]string{true: "commit", false: "abort"}[e.Txn.Abort == nil]
@@ -238,11 +238,11 @@ func appendLine(dst []byte, words []string) ([]byte, error) {
 	case "abort":
 		return AppendAbort(dst, AbortCmd{ID: id, Reason: reason.Code(args[1]), Refused: len(args) > 2}), nil
 	case "ack":
-		fate := FateDone
+		status := BranchDone
 		if len(args) > 2 {
-			fate = map[string]Fate{"unknown": FateHazardUnknown, "committed": FateHazardCommitted, "rolled_back": FateHazardRolledBack, "open": FateOpen}[args[2]]
+			status = map[string]BranchStatus{"unknown": BranchHazardUnknown, "committed": BranchHazardCommitted, "rolled_back": BranchHazardRolledBack, "open": BranchOpen}[args[2]]
 		}
-		return AppendAck(dst, Ack{ID: id, Branch: uint32(atoi(args[1], 0)), Fate: fate}), nil
+		return AppendAck(dst, Ack{ID: id, Branch: uint32(atoi(args[1], 0)), Status: status}), nil
 	case "forget":
 		c := Forget{Count: uint32(atoi(args[0], 0))}
 		if v, ok := flags["before"]; ok {
@@ -307,7 +307,7 @@ func beginOf(id txnid.ID, words []string) *Begin {
 	for i := range c.Branches {
 		c.Branches[i].Isolated = isolated
 	}
-	c.Locks = lock.Fold(needs)
+	c.Locks = lock.Normalize(needs)
 	return c
 }
 
@@ -340,7 +340,7 @@ func enlistOf(id txnid.ID, words []string) *Enlist {
 			c.Ops = append(c.Ops, EnlistOp{Branch: uint32(at), Now: now, Payload: []byte(`{}`)})
 		}
 	}
-	c.Locks = lock.Fold(needs)
+	c.Locks = lock.Normalize(needs)
 	return c
 }
 

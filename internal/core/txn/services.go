@@ -20,14 +20,14 @@ func CommandServices(command []byte) []string {
 	case kindBeginActions, kindBeginExtended, kindBeginCommuting:
 		c := r.beginActions(k, same)
 		for i := range c.Branches {
-			if a := c.Branches[i].Act; a == nil || a.Kind != Retriable {
+			if a := c.Branches[i].Action; a == nil || a.Kind != Retriable {
 				names = append(names, c.Branches[i].Service)
 			}
 		}
 	case kindEnlistActions, kindEnlistExtended, kindEnlistOwn, kindEnlistCommuting:
 		c := r.enlistActions(k, same)
 		for i := range c.Ops {
-			if a := c.Ops[i].Act; a == nil || a.Kind == Undoable {
+			if a := c.Ops[i].Action; a == nil || a.Kind == Undoable {
 				names = append(names, c.Branches[c.Ops[i].Branch].Service)
 			}
 		}
@@ -40,22 +40,22 @@ func CommandServices(command []byte) []string {
 	return names
 }
 
-// Mail is the number and size of the after-commit actions that a BEGIN or ENLIST has for one service.
-type Mail struct {
+// OutboxUse is the number and size of the after-commit actions that a BEGIN or ENLIST has for one service.
+type OutboxUse struct {
 	Service        string
 	Actions, Bytes int
 }
 
-// CommandMail returns the after-commit actions of an encoded BEGIN or ENLIST, totaled by service.
-func CommandMail(command []byte) (list []Mail) {
+// CommandOutboxUse returns the after-commit actions of an encoded BEGIN or ENLIST, totaled by service.
+func CommandOutboxUse(command []byte) (list []OutboxUse) {
 	eachAction(command, func(service string, a *Action, payload []byte) {
 		if a.Kind != Retriable {
 			return
 		}
-		at := slices.IndexFunc(list, func(m Mail) bool { return m.Service == service })
+		at := slices.IndexFunc(list, func(m OutboxUse) bool { return m.Service == service })
 		if at < 0 {
 			at = len(list)
-			list = append(list, Mail{Service: service})
+			list = append(list, OutboxUse{Service: service})
 		}
 		list[at].Actions++
 		list[at].Bytes += len(payload) + opBytes
@@ -74,15 +74,15 @@ func eachAction(command []byte, f func(service string, a *Action, payload []byte
 	case kindBeginActions, kindBeginExtended, kindBeginCommuting:
 		c := r.beginActions(k, same)
 		for i := range c.Branches {
-			if b := &c.Branches[i]; b.Act != nil {
-				f(b.Service, b.Act, b.Ops[0])
+			if b := &c.Branches[i]; b.Action != nil {
+				f(b.Service, b.Action, b.Ops[0])
 			}
 		}
 	case kindEnlistActions, kindEnlistExtended, kindEnlistOwn, kindEnlistCommuting:
 		c := r.enlistActions(k, same)
 		for i := range c.Ops {
-			if op := &c.Ops[i]; op.Act != nil {
-				f(c.Branches[op.Branch].Service, op.Act, op.Payload)
+			if op := &c.Ops[i]; op.Action != nil {
+				f(c.Branches[op.Branch].Service, op.Action, op.Payload)
 			}
 		}
 	}

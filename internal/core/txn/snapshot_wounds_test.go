@@ -12,7 +12,7 @@ import (
 func TestSnapshotDoesNotChangeTheOrderOfWounds(t *testing.T) {
 	leader := bootedShards(t, 1)[0]
 	oldest, saga, youngest := testID(1), testID(2), testID(3)
-	charge := EnlistOp{Payload: []byte("1"), Act: &Action{Name: "charge", Kind: Undoable, Now: true}}
+	charge := EnlistOp{Payload: []byte("1"), Action: &Action{Name: "charge", Kind: Undoable, Now: true}}
 	leader.apply(epochMs, AppendOpen(nil, &Open{ID: oldest, TimeoutMs: 1000, IdleMs: 1000}))
 	leader.apply(epochMs+1, AppendOpen(nil, &Open{ID: saga, TimeoutMs: 1000, IdleMs: 1000}), AppendEnlist(nil, &Enlist{
 		ID: saga, Step: 1, Branches: []EnlistBranch{{Service: "a", Generation: 1}}, Ops: []EnlistOp{charge}, Locks: exclusive("a/1"),
@@ -45,7 +45,7 @@ func lockStep(n int, step uint32, keys ...string) *Enlist {
 // withAction adds an action to a step. Once the action has started, the transaction is wounded only if it waits for a lock.
 func withAction(c *Enlist) *Enlist {
 	c.Branches = []EnlistBranch{{Service: "a", Generation: 1}}
-	c.Ops = []EnlistOp{{Payload: []byte("1"), Act: &Action{Name: "charge", Kind: Undoable, Now: true}}}
+	c.Ops = []EnlistOp{{Payload: []byte("1"), Action: &Action{Name: "charge", Kind: Undoable, Now: true}}}
 	return c
 }
 

@@ -65,7 +65,7 @@ func TestRestoredTransactionsShareEqualActions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if s.Get(testID(1)).Branches[0].Act != s.Get(testID(3)).Branches[0].Act {
+	if s.Get(testID(1)).Branches[0].Action != s.Get(testID(3)).Branches[0].Action {
 		t.Error("each transaction has its own copy")
 	}
 }

@@ -8,19 +8,19 @@ import (
 // A span is an inclusive range of numbers. A list of spans is sorted, and no two overlap or are adjacent.
 type span struct{ from, to uint64 }
 
-// behind returns the index of the first span that starts after n.
-func behind(list []span, n uint64) int {
+// firstSpanAfter returns the index of the first span that starts after n.
+func firstSpanAfter(list []span, n uint64) int {
 	return sort.Search(len(list), func(i int) bool { return list[i].from > n })
 }
 
 func isIn(list []span, n uint64) bool {
-	at := behind(list, n)
+	at := firstSpanAfter(list, n)
 	return at > 0 && n <= list[at-1].to
 }
 
 // addTo adds n to the list, merging spans that become adjacent.
 func addTo(list []span, n uint64) []span {
-	at := behind(list, n)
+	at := firstSpanAfter(list, n)
 	below := at > 0 && n <= list[at-1].to+1
 	above := at < len(list) && n+1 == list[at].from
 	switch {

@@ -87,7 +87,7 @@ func TestEveryRecordCanHaveATail(t *testing.T) {
 		}
 		sameServices := slices.Equal(CommandServices(extended), CommandServices(command))
 		sameUndos := slices.Equal(CommandUndoServices(extended), CommandUndoServices(command))
-		if !sameServices || !sameUndos || !slices.Equal(CommandMail(extended), CommandMail(command)) {
+		if !sameServices || !sameUndos || !slices.Equal(CommandOutboxUse(extended), CommandOutboxUse(command)) {
 			t.Errorf("%s is inspected differently with a tail", spec.record)
 		}
 		if got := CommandLevel(extended); got != LevelTags {

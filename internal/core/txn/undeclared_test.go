@@ -49,7 +49,7 @@ func TestRestoreRetiresOnlyDeclarationsThatTheRegistryLacks(t *testing.T) {
 		begin := beginOf(testID(1), []string{"bank"})
 		begin.Branches[0].Generation, begin.Branches[0].Version = c.generation, c.version
 		other := withEntry(t, New(0, 1), AppendLevel(nil, LevelUndeclared), declaring("first"))
-		other.serve("bank", c.generation)
+		other.ensureServiceEntry("bank", c.generation)
 		if withEntry(t, other, AppendBegin(nil, begin), AppendFence(nil, "bank", c.generation, c.fenced)); other.Live() != 1 {
 			t.Fatalf("%s: the transaction has not begun", name)
 		}

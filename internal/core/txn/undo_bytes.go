@@ -16,10 +16,10 @@ func (s *State) UndoBytesAt(service string) int { return s.undoBytes[service] }
 func (s *State) UndoBytes() int { return s.allUndoBytes }
 
 func (b *Branch) undoBytes() int {
-	if b.Act == nil || b.Act.Kind == Retriable || len(b.Ops) == 0 {
+	if b.Action == nil || b.Action.Kind == Retriable || len(b.Ops) == 0 {
 		return 0
 	}
-	return len(b.Ops[0]) + opBytes + len(b.Act.Result) + len(b.Act.Masked)
+	return len(b.Ops[0]) + opBytes + len(b.Action.Result) + len(b.Action.Masked)
 }
 
 // countUndo adds a branch's bytes to its service's total if by is 1, and subtracts them if by is -1.
@@ -38,7 +38,7 @@ func (s *State) countUndo(b *Branch, by int) {
 // replaceAction replaces a branch's action, and accounts for the change in the size of its result.
 func (s *State) replaceAction(b *Branch, a *Action) {
 	s.countUndo(b, -1)
-	b.Act = a
+	b.Action = a
 	s.countUndo(b, 1)
 }
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestTallyNeedsAMajorityOfAllVoters(t *testing.T) {
+func TestMajorityHashNeedsAMajorityOfAllVoters(t *testing.T) {
 	// "2a" is the hash a at index 2. Commas separate the voters.
 	parse := func(text string) PointHash { return PointHash{uint64(text[0] - '0'), [32]byte{text[1]}} }
 	const none = "0\x00"
@@ -34,7 +34,7 @@ func TestTallyNeedsAMajorityOfAllVoters(t *testing.T) {
 			}
 			reports = append(reports, hashes)
 		}
-		if agreed, disputed := Tally(reports); agreed != parse(c.agreed) || disputed != c.disputed {
+		if agreed, disputed := MajorityHash(reports); agreed != parse(c.agreed) || disputed != c.disputed {
 			t.Errorf("%q: agreed on %d%c, disputed = %t", c.reports, agreed.Index, agreed.Hash[0], disputed)
 		}
 	}

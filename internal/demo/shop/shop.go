@@ -187,7 +187,7 @@ func (s *Shop) oldestUnpublished(ctx context.Context) (*rest.Transaction, error)
 		return nil, err
 	}
 	var list rest.TransactionList
-	if err := rest.DecodeAnswer(body, &list); err != nil || len(list.Transactions) == 0 {
+	if err := rest.DecodeResponse(body, &list); err != nil || len(list.Transactions) == 0 {
 		return nil, err
 	}
 	return &list.Transactions[0], nil

@@ -28,7 +28,7 @@ func TestActionsAreForwarded(t *testing.T) {
 		return err == nil && len(v.Actions) == 1
 	})
 	for shard := range uint32(2) {
-		s := wire.Submission{ID: driver.NewID().At(shard, 2).String(), Timeout: time.Hour, Operations: []wire.Operation{
+		s := wire.Submission{ID: driver.NewID().WithHome(shard, 2).String(), Timeout: time.Hour, Operations: []wire.Operation{
 			{Service: "hotel", Action: "book", Payload: []byte("1"), After: []uint32{}, Locks: []wire.DeclaredLock{{Key: "room"}}},
 			{Service: "hotel", Action: "book", Payload: []byte("2"), After: []uint32{0}, AfterCommit: true, Delay: time.Hour},
 		}}

@@ -38,9 +38,9 @@ const (
 	membersCopy = "members.copy.json"
 )
 
-// OpenBook loads the member table that this node saved before its restart. static maps node names to the addresses
+// OpenAddressBook loads the member table that this node saved before its restart. static maps node names to the addresses
 // given in flags.
-func (c *Cluster) OpenBook(dir string, static map[string]string) error {
+func (c *Cluster) OpenAddressBook(dir string, static map[string]string) error {
 	c.addresses.mu.Lock()
 	defer c.addresses.mu.Unlock()
 	c.addresses.dir, c.addresses.static = dir, static
@@ -149,8 +149,8 @@ func (c *Cluster) Addresses(member string) []string {
 		list = append(list, m.Peer)
 	}
 	list = append(list, c.addresses.static[nameOf(member)])
-	if host, _, err := net.SplitHostPort(c.cfg.Hint); err == nil && net.ParseIP(host) == nil {
-		list = append(list, c.cfg.Hint) // the --join host name may resolve to every node, including this member
+	if host, _, err := net.SplitHostPort(c.cfg.JoinAddress); err == nil && net.ParseIP(host) == nil {
+		list = append(list, c.cfg.JoinAddress) // the --join host name may resolve to every node, including this member
 	}
 	return distinct(list)
 }

@@ -32,12 +32,12 @@ func (c *Cluster) auditTransfer(ctx context.Context, shard uint32, term uint64, 
 	}
 }
 
-func (q *memberFlags) deed() txn.Deed {
+func (q *memberFlags) auditAction() txn.AuditAction {
 	switch {
 	case q.Leaving != nil && *q.Leaving:
-		return txn.DeedRemove
+		return txn.AuditRemove
 	case q.Draining != nil && *q.Draining:
-		return txn.DeedDrain
+		return txn.AuditDrain
 	}
-	return txn.DeedUndrain
+	return txn.AuditUndrain
 }

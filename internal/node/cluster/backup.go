@@ -171,7 +171,7 @@ func (c *Cluster) serveBackup(
 	// Keep the snapshot until the reader asks for the empty chunk past the end. Discarding the snapshot with the last
 	// real chunk would be too early: if that response is lost, the reader requests the chunk again.
 	c.snapshots.markRead(q.ID, q.Shard, len(chunk) == 0)
-	return backupResponse{Size: data.Size(), Piece: chunk}, nil
+	return backupResponse{Size: data.Size(), Chunk: chunk}, nil
 }
 
 // Backup captures the state of every shard.
@@ -219,16 +219,16 @@ func (c *Cluster) Backup(ctx context.Context) (*wire.Backup, error) {
 				return err
 			case response.Size != b.Sizes[shard]:
 				return fmt.Errorf("shard %d was captured again: %d bytes, not %d", shard, response.Size, b.Sizes[shard])
-			case len(response.Piece) == 0:
+			case len(response.Chunk) == 0:
 				if read.Add(1) == r.driver.Shards() {
 					c.mergeNotes(r, notes{Backup: taken})
 				}
 				return nil
 			}
-			if err := put(response.Piece); err != nil {
+			if err := put(response.Chunk); err != nil {
 				return err
 			}
-			offset += int64(len(response.Piece))
+			offset += int64(len(response.Chunk))
 		}
 	}
 	return b, nil

@@ -114,7 +114,7 @@ func (c *Cluster) view(r *running) (v placement.View, behind map[uint32]bool, ok
 			statuses[m.ID] = s
 		}
 		v.Members = append(v.Members, placement.Member{
-			ID: m.ID, Up: up && !c.dead(m.ID), Draining: m.Draining || s.Closing || s.Low, Gone: m.Leaving,
+			ID: m.ID, Up: up && !c.dead(m.ID), Draining: m.Draining || s.Closing || s.LowSpace, Gone: m.Leaving,
 			Zone: zone.Key(c.zoneOf(m)), FormerZone: zone.Key(s.FormerZone), Preferred: preferred[m.ID],
 		})
 	}

@@ -90,9 +90,9 @@ func (w *world) add(name string) *machine {
 func (m *machine) start(shards uint32, founders []*machine, join string) error {
 	cfg := node.Config{
 		Data: m.dir, Name: m.name, Shards: shards, Join: join, Founders: map[string]string{},
-		Peer: cmp.Or(m.listen, m.peer), AdvertisePeer: m.peer, AdvertiseHTTP: "http://" + m.name, Unknown: m.lacks,
+		Peer: cmp.Or(m.listen, m.peer), AdvertisePeer: m.peer, AdvertiseHTTP: "http://" + m.name, UnhandledCalls: m.lacks,
 		Cluster: cluster.Config{
-			Replicas: m.told, LeaderPatience: 2 * time.Second, StatusEvery: 50 * time.Millisecond, DownAfter: time.Duration(cmp.Or(m.election, 500)) * time.Millisecond, BalanceEvery: 50 * time.Millisecond,
+			Replicas: m.told, LeaderTimeout: 2 * time.Second, StatusEvery: 50 * time.Millisecond, DownAfter: time.Duration(cmp.Or(m.election, 500)) * time.Millisecond, BalanceEvery: 50 * time.Millisecond,
 		},
 		Port: peer.Config{Lookup: m.names},
 		Node: driver.Config{LowSpace: m.full.Load},
@@ -115,7 +115,7 @@ func (m *machine) start(shards uint32, founders []*machine, join string) error {
 		return err
 	}
 	if m.dies {
-		_, err = m.Found(ctx)
+		_, err = m.Bootstrap(ctx)
 	} else {
 		err = m.Open(ctx)
 	}
@@ -355,7 +355,7 @@ func TestTransactionsSurviveLeaderFailure(t *testing.T) {
 	for range 3 {
 		dead := w.leader(0)
 		at := w.other(dead)
-		held, err := at.Begin(t.Context(), wire.Beginning{Timeout: time.Minute, IdleTimeout: time.Minute})
+		held, err := at.Begin(t.Context(), wire.BeginRequest{Timeout: time.Minute, IdleTimeout: time.Minute})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -720,7 +720,7 @@ func TestFoundersWithLostDataOrWrongNamesAreRejected(t *testing.T) {
 	lost := w.members[0]
 	lost.stop()
 	lost.dir = filepath.Join(w.base, "new")
-	if err := lost.start(1, w.members, ""); !errors.Is(err, cluster.ErrNotCountedIn) {
+	if err := lost.start(1, w.members, ""); !errors.Is(err, cluster.ErrNotAMember) {
 		t.Error(err)
 	}
 	if err := lost.start(1, nil, w.members[1].peer); code(err) != reason.MemberInUse {

@@ -29,7 +29,7 @@ func (c *Cluster) watchDivergence() {
 			if r.driver.IsBarred(i) {
 				c.standAside(r, i)
 			}
-			agreed, disputed := c.tally(r, i)
+			agreed, disputed := c.compareHashes(r, i)
 			if agreed.Index > 0 {
 				r.driver.LogHash(i, agreed)
 			}
@@ -80,10 +80,10 @@ func (c *Cluster) snapshotAfterVerdicts() {
 	}
 }
 
-// tally compares the state hashes that a shard's voters have reported. agreed is the latest hash that a majority
-// shares, and disputed means that voters differ at a later index (see txn.Tally). tally returns zero values unless this
+// compareHashes compares the state hashes that a shard's voters have reported. agreed is the latest hash that a majority
+// shares, and disputed means that voters differ at a later index (see txn.MajorityHash). It returns zero values unless this
 // node leads the shard.
-func (c *Cluster) tally(r *running, shard uint32) (agreed txn.PointHash, disputed bool) {
+func (c *Cluster) compareHashes(r *running, shard uint32) (agreed txn.PointHash, disputed bool) {
 	if !r.driver.Shard(shard).Leading {
 		return agreed, false
 	}
@@ -96,7 +96,7 @@ func (c *Cluster) tally(r *running, shard uint32) (agreed txn.PointHash, dispute
 			reports[i] = decodeHashes(s.shard(shard).Hashes)
 		}
 	}
-	return txn.Tally(reports)
+	return txn.MajorityHash(reports)
 }
 
 func encodeHashes(hashes []txn.PointHash) (reports []hashReport) {
@@ -155,7 +155,7 @@ func (c *Cluster) replayedWithoutVerdict(r *running) bool {
 		if !c.hasReplayed(r, i) {
 			return false
 		}
-		if comparison := r.driver.Comparison(i); comparison.SetAside || comparison.Owed {
+		if comparison := r.driver.Comparison(i); comparison.SetAside || comparison.Pending {
 			return false
 		}
 	}
@@ -176,16 +176,16 @@ func (c *Cluster) hasReplayed(r *running, shard uint32) bool {
 	return leader.Leading && (!isMember || stats.AppliedIndex >= leader.Applied)
 }
 
-// StateObjection returns a reason why a rolling upgrade should not proceed past this node, or "" if there is none. The
+// RolloutBlocker returns a reason why a rolling upgrade should not proceed past this node, or "" if there is none. The
 // reason is that a local replica has diverged, or has yet to compare its state with the hash in the log. Pending
-// comparisons count only until StateObjection first returns "", so that later routine comparisons do not block a
-// rollout. Call StateObjection only when the node is ready.
-func (c *Cluster) StateObjection() (objection string) {
+// comparisons count only until RolloutBlocker first returns "", so that later routine comparisons do not block a
+// rollout. Call RolloutBlocker only when the node is ready.
+func (c *Cluster) RolloutBlocker() (objection string) {
 	for i := range c.Shards() {
 		switch r := c.running.Load(); {
 		case r.driver.Comparison(i).SetAside:
 			return "a replica on this node has diverged, and is set aside: replace the node, and do not roll it back to an older version"
-		case r.driver.Comparison(i).Owed && !r.wasCompared.Load():
+		case r.driver.Comparison(i).Pending && !r.wasCompared.Load():
 			objection = "a replica on this node is still comparing its state with the logged hash"
 		}
 	}

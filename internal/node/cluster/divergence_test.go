@@ -64,7 +64,7 @@ func (w *world) awaitSetAside(faulty *machine, peers ...*machine) {
 	canceled, cancel := context.WithCancel(w.t.Context())
 	cancel() // so that Vitals cannot call the faulty node, and reports its last status
 	isKnown := func(v wire.Vitals) bool {
-		return v.Name == faulty.name && !v.Answered && len(v.Shards) > 0 && v.Shards[0].SetAside
+		return v.Name == faulty.name && !v.Responded && len(v.Shards) > 0 && v.Shards[0].SetAside
 	}
 	for _, m := range peers {
 		w.await(m.name+" reports the divergence", func() bool {
@@ -81,7 +81,7 @@ func TestReplicaThatIsSetAsideVotesButNeverLeads(t *testing.T) {
 
 	// After the restart, the replica replays the whole log and has the correct state. Only the marker file keeps the
 	// replica set aside.
-	if w.restart(faulty); !faulty.Driver.Comparison(0).SetAside || !strings.Contains(faulty.StateObjection(), "replace the node") {
+	if w.restart(faulty); !faulty.Driver.Comparison(0).SetAside || !strings.Contains(faulty.RolloutBlocker(), "replace the node") {
 		t.Fatal("the replica is trusted again after a restart")
 	}
 	if _, err := faulty.Driver.BackupOfReplica(t.Context(), 0); code(err) != reason.NotLeader {
@@ -127,7 +127,7 @@ func TestNodeWithADivergedRegistryLeadsNoShard(t *testing.T) {
 
 	// Afterwards only the faulty node has the latest entries of shard 1, so only the faulty node can win the election.
 	third.stop()
-	w.submit(faulty, transfer(driver.NewID().At(1, 2).String(), 1, 2, 1))
+	w.submit(faulty, transfer(driver.NewID().WithHome(1, 2).String(), 1, 2, 1))
 	at.stop()
 	w.restart(third)
 	w.await("the leadership is handed over", func() bool {
@@ -136,7 +136,7 @@ func TestNodeWithADivergedRegistryLeadsNoShard(t *testing.T) {
 		}
 		return third.leads(0) && third.leads(1)
 	})
-	w.submit(faulty, transfer(driver.NewID().At(1, 2).String(), 1, 2, 1))
+	w.submit(faulty, transfer(driver.NewID().WithHome(1, 2).String(), 1, 2, 1))
 	if marked, err := cluster.SetAsideShards(faulty.dir); err != nil || len(marked) != 1 {
 		t.Errorf("the shards %v are set aside: %v", marked, err)
 	}

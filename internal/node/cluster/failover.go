@@ -119,7 +119,7 @@ func (c *Cluster) attemptFailover(r *running, member string) string {
 				verdicts[candidacy.Shard][res.voter] = res.verdicts[candidacy.Shard]
 				awaited[candidacy.Shard]--
 			}
-			open = slices.DeleteFunc(open, func(o replog.Candidacy) bool { return res.verdicts[o.Shard] == replog.Object })
+			open = slices.DeleteFunc(open, func(o replog.Candidacy) bool { return res.verdicts[o.Shard] == replog.Veto })
 		case <-wait.C:
 			waited = true
 		}
@@ -168,7 +168,7 @@ var errTooManyCandidacies = errors.New("there are more candidacies than shards")
 // and abstains unless it also finds the leader dead.
 func (c *Cluster) handleFailover(ctx context.Context, from peer.Caller, body []byte) ([]byte, error) {
 	r := c.running.Load()
-	if r == nil || from.Stranger {
+	if r == nil || from.Foreign {
 		return nil, errNotStarted
 	}
 	var q failoverRequest

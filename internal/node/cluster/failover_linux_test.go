@@ -176,7 +176,7 @@ func TestHealthyLeaderIsNotDeposed(t *testing.T) {
 			}
 			w.await("the follower votes again", func() bool {
 				_, err := a.Port.Call(w.t.Context(), leader.Log.Identity().Member, "ping", nil)
-				return err == nil && a.Log.TakePart()
+				return err == nil && a.Log.Participate()
 			})
 			during(w, func() { all.set(a, leader, linkRefusing) }, a)
 		},

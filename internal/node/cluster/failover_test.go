@@ -110,7 +110,7 @@ func TestLostMessageIsResentToNewLeader(t *testing.T) {
 		home, dead = w.leader(1-locks), w.leader(locks)
 		return home != dead && home.Driver.Level() >= txn.LevelSpread
 	})
-	s := transfer(driver.NewID().At(1-locks, 2).String(), 1, 2, 1)
+	s := transfer(driver.NewID().WithHome(1-locks, 2).String(), 1, 2, 1)
 	s.Timeout = time.Minute
 	dead.stop()
 	w.submit(home, s)

@@ -79,7 +79,7 @@ func TestBackupWithoutQuorumIsCurrentOrRejected(t *testing.T) {
 	}
 	w.await("the survivor responds", func() bool {
 		all, _ := stale.Vitals(t.Context())
-		return slices.ContainsFunc(all, func(v wire.Vitals) bool { return v.Name == survivor.name && v.Answered })
+		return slices.ContainsFunc(all, func(v wire.Vitals) bool { return v.Name == survivor.name && v.Responded })
 	})
 	w.await("a rejection while the commit is only in its log", rejected)
 }

@@ -73,7 +73,7 @@ func (c *Cluster) canKeepLeading(r *running, shard uint32, member string) bool {
 	s, _ := c.statusOf(member)
 	drained := slices.ContainsFunc(c.members(r), func(m *txn.Member) bool { return m.ID == member && (m.Draining || m.Leaving) })
 	wanted := r.driver.Placement(shard)
-	if s.Low || drained || len(wanted) > 0 && !slices.Contains(wanted, member) {
+	if s.LowSpace || drained || len(wanted) > 0 && !slices.Contains(wanted, member) {
 		return false
 	}
 	voters, votes := r.log.Voters(shard), 0

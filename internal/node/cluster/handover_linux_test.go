@@ -27,7 +27,7 @@ func TestLeaderThatPeersCannotConnectToHandsOver(t *testing.T) {
 	}
 	w.await("it hands over", func() bool { return !isolated.leads(1) })
 	for shard := range w.shards {
-		w.submit(w.other(isolated), transfer(driver.NewID().At(shard, w.shards).String(), 1, 2, 1))
+		w.submit(w.other(isolated), transfer(driver.NewID().WithHome(shard, w.shards).String(), 1, 2, 1))
 	}
 	w.awaitImpaired(isolated)
 

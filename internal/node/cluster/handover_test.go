@@ -123,7 +123,7 @@ func (f *firewalled) elect(m *machine, shard uint32) {
 	f.t.Helper()
 	voter := f.other(m)
 	id := voter.Log.Identity().Member
-	f.await("a quorum can vote", func() bool { return m.Log.TakePart() && voter.Log.TakePart() })
+	f.await("a quorum can vote", func() bool { return m.Log.Participate() && voter.Log.Participate() })
 	// This does nothing if the timeout has already started an election.
 	m.Log.Campaign(f.t.Context(), id, replog.Candidacy{Shard: shard, Term: 1}, map[string]replog.Verdict{id: replog.Support})
 }
@@ -158,7 +158,7 @@ func (f *firewalled) send(shard uint32, service string) {
 		_, err := f.members[0].PutService(f.t.Context(), spec)
 		return err == nil
 	})
-	id := driver.NewID().At(shard, f.shards).String()
+	id := driver.NewID().WithHome(shard, f.shards).String()
 	op := wire.Operation{Service: service, Action: "send", Payload: []byte("1")}
 	f.await("the message is accepted", func() bool {
 		_, err := f.members[0].Submit(f.t.Context(), wire.Submission{ID: id, Operations: []wire.Operation{op}, Wait: wire.WaitDecided})

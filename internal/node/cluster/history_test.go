@@ -89,7 +89,7 @@ func TestLeaderWithoutHistoryRejectsSearches(t *testing.T) {
 	w.await("the status names every node", func() bool {
 		list, err := w.other(gone).HistoryStatus(t.Context())
 		for _, n := range list {
-			if up := n.Name != gone.name; n.Answered != up || (n.Archive != nil) != up {
+			if up := n.Name != gone.name; n.Responded != up || (n.Archive != nil) != up {
 				return false
 			}
 		}

@@ -219,7 +219,7 @@ func TestRemoveFounderThatNeverAnnounced(t *testing.T) {
 func TestReadinessWaitsForALateFounder(t *testing.T) {
 	w := newWorld(t, 2)
 	patient, impatient, late := w.add("n1"), w.add("n2"), w.add("n3")
-	patient.change = func(cfg *node.Config) { cfg.Cluster.LeaderPatience = time.Hour }
+	patient.change = func(cfg *node.Config) { cfg.Cluster.LeaderTimeout = time.Hour }
 	late.dies = true
 	var all sync.WaitGroup
 	for _, m := range w.members {

@@ -23,9 +23,9 @@ const lagResolution = 16
 
 // voterPosition is how far a voter and its leader have applied a shard's log.
 type voterPosition struct {
-	member         string
-	up             bool
-	applied, ahead uint64 // the voter's applied index, and the leader's applied index
+	member                 string
+	up                     bool
+	applied, leaderApplied uint64 // the voter's applied index, and the leader's applied index
 }
 
 // leaderProgress is one sample of the leader's applied index, with the time of the sample.
@@ -47,14 +47,14 @@ func (v *voterLag) observe(now time.Time, p voterPosition, limit time.Duration) 
 	v.lacks = slices.DeleteFunc(v.lacks, func(l leaderProgress) bool { return l.applied <= p.applied })
 	if len(v.lacks) == 0 {
 		v.overSince = time.Time{}
-		if p.ahead > p.applied {
-			v.lacks = append(v.lacks, leaderProgress{p.ahead, now})
+		if p.leaderApplied > p.applied {
+			v.lacks = append(v.lacks, leaderProgress{p.leaderApplied, now})
 		}
 		return 0
 	}
 	lag := now.Sub(v.lacks[0].at)
-	if last := v.lacks[len(v.lacks)-1]; p.ahead > last.applied && now.Sub(last.at) >= max(lag, limit)/lagResolution {
-		v.lacks = append(v.lacks, leaderProgress{p.ahead, now})
+	if last := v.lacks[len(v.lacks)-1]; p.leaderApplied > last.applied && now.Sub(last.at) >= max(lag, limit)/lagResolution {
+		v.lacks = append(v.lacks, leaderProgress{p.leaderApplied, now})
 	}
 	switch {
 	case !p.up: // the voter's position is out of date, and reporting the voter as down is more useful
@@ -85,7 +85,7 @@ func (s *shardLag) observe(now time.Time, positions []voterPosition, limit time.
 		v := cmp.Or(s.voters[p.member], &voterLag{})
 		voters[p.member] = v
 		if lag := v.observe(now, p, limit); lag > 0 {
-			s.lagging = append(s.lagging, wire.LaggingVoter{Member: p.member, Entries: max(p.ahead, p.applied) - p.applied, Lag: lag})
+			s.lagging = append(s.lagging, wire.LaggingVoter{Member: p.member, Entries: max(p.leaderApplied, p.applied) - p.applied, Lag: lag})
 		}
 	}
 	s.voters = voters

@@ -12,25 +12,29 @@ func TestOnlyALastingLagIsReported(t *testing.T) {
 		at       func(second int) voterPosition
 		from, to int // the first and the last second with a report; 0 if there is none
 	}{
-		"idle": {at: func(int) voterPosition { return voterPosition{up: true, applied: 7, ahead: 7} }},
+		"idle": {at: func(int) voterPosition { return voterPosition{up: true, applied: 7, leaderApplied: 7} }},
 		"one entry after a long pause": {at: func(s int) voterPosition {
-			return voterPosition{up: true, applied: uint64(s / 101), ahead: uint64(s / 100)}
+			return voterPosition{up: true, applied: uint64(s / 101), leaderApplied: uint64(s / 100)}
 		}},
-		"busy, and always a little behind": {at: func(s int) voterPosition { return voterPosition{up: true, applied: busy(s - 3), ahead: busy(s)} }},
-		"stalls of 12 s":                   {at: func(s int) voterPosition { return voterPosition{up: true, applied: busy(s - s%13), ahead: busy(s)} }},
-		"down":                             {at: func(s int) voterPosition { return voterPosition{ahead: busy(s)} }},
+		"busy, and always a little behind": {at: func(s int) voterPosition {
+			return voterPosition{up: true, applied: busy(s - 3), leaderApplied: busy(s)}
+		}},
+		"stalls of 12 s": {at: func(s int) voterPosition {
+			return voterPosition{up: true, applied: busy(s - s%13), leaderApplied: busy(s)}
+		}},
+		"down": {at: func(s int) voterPosition { return voterPosition{leaderApplied: busy(s)} }},
 		"back from an outage, and quick to catch up": {at: func(s int) voterPosition {
 			if s < 104 {
-				return voterPosition{up: s >= 100, ahead: busy(s)}
+				return voterPosition{up: s >= 100, leaderApplied: busy(s)}
 			}
-			return voterPosition{up: true, applied: busy(s), ahead: busy(s)}
+			return voterPosition{up: true, applied: busy(s), leaderApplied: busy(s)}
 		}},
-		"stuck one entry behind": {func(int) voterPosition { return voterPosition{up: true, applied: 7, ahead: 8} }, 16, seconds},
+		"stuck one entry behind": {func(int) voterPosition { return voterPosition{up: true, applied: 7, leaderApplied: 8} }, 16, seconds},
 		"as fast as the leader, but 30 s behind": {func(s int) voterPosition {
-			return voterPosition{up: true, applied: busy(s - 30), ahead: busy(s)}
+			return voterPosition{up: true, applied: busy(s - 30), leaderApplied: busy(s)}
 		}, 16, seconds},
 		"stuck until it gets a snapshot": {func(s int) voterPosition {
-			return voterPosition{up: true, applied: busy(s * min(s/60, 1)), ahead: busy(s)}
+			return voterPosition{up: true, applied: busy(s * min(s/60, 1)), leaderApplied: busy(s)}
 		}, 16, 59},
 	} {
 		var shard shardLag
@@ -49,7 +53,7 @@ func TestLagOfAMonthNeedsFewSamples(t *testing.T) {
 	var voter voterLag
 	var lag time.Duration
 	for elapsed := time.Duration(0); elapsed <= month; elapsed += time.Minute {
-		lag = voter.observe(time.Unix(1, 0).Add(elapsed), voterPosition{up: true, ahead: 1 + uint64(elapsed)}, 10*time.Second)
+		lag = voter.observe(time.Unix(1, 0).Add(elapsed), voterPosition{up: true, leaderApplied: 1 + uint64(elapsed)}, 10*time.Second)
 	}
 	if lag != month || len(voter.lacks) > 300 {
 		t.Errorf("a lag of %v, from %d samples", lag, len(voter.lacks))

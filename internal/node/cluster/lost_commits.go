@@ -17,7 +17,7 @@ var (
 
 // HorizonAt implements driver.Peers.
 func (c *Cluster) HorizonAt(ctx context.Context, shard uint32) (lostcommits.Horizon, error) {
-	return horizonCall.aside(ctx, c, shard, shard)
+	return horizonCall.lookUpAt(ctx, c, shard, shard)
 }
 
 // VerifyService starts a search for commits that a service's database has acknowledged but no longer has.

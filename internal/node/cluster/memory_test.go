@@ -55,7 +55,7 @@ func TestLeadersKeepTheMemoryBudgetOfAFollowerThatIsDown(t *testing.T) {
 	})
 	small.stop()
 	send := func(shard uint32, service string, delay time.Duration) error {
-		s := wire.Submission{ID: driver.NewID().At(shard, 2).String(), Operations: largeMessage(service, delay)}
+		s := wire.Submission{ID: driver.NewID().WithHome(shard, 2).String(), Operations: largeMessage(service, delay)}
 		_, err := repeated(t, func(ctx context.Context) (wire.Transaction, error) { return at.Submit(ctx, s) })
 		return err
 	}
@@ -91,7 +91,7 @@ func TestBacklogInOneShardMovesAnotherShardsKeysToTheHistory(t *testing.T) {
 		return at.Submit(t.Context(), wire.Submission{ID: driver.NewID().ForKey(key).String(), IdempotencyKey: key, Operations: largeMessage("mail", 0)})
 	}
 	delayed := func(shard uint32) error {
-		_, err := at.Submit(t.Context(), wire.Submission{ID: driver.NewID().At(shard, 2).String(), Operations: largeMessage("mail", time.Hour)})
+		_, err := at.Submit(t.Context(), wire.Submission{ID: driver.NewID().WithHome(shard, 2).String(), Operations: largeMessage("mail", time.Hour)})
 		return err
 	}
 

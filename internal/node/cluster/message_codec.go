@@ -156,7 +156,7 @@ func setBytes(m *shard.Message, field protowire.Number, v []byte) bool {
 		} else {
 			m.Behind = append(m.Behind, id)
 		}
-		return id.IsZero() || id.Dated(id.UnixMs()) == id // Dated sets the UUIDv7 version and variant bits, so a valid id is unchanged
+		return id.IsZero() || id.WithTimestamp(id.UnixMs()) == id // this sets the UUIDv7 version and variant bits, so a valid id is unchanged
 	case fieldNeed:
 		if len(v) == 0 {
 			return false

@@ -26,7 +26,7 @@ func TestMessageRoundTrip(t *testing.T) {
 }
 
 func TestInvalidMessagesAreRejected(t *testing.T) {
-	valid := func() []byte { return appendMessage(nil, &shard.Message{Kind: shard.MessageAsk}) }
+	valid := func() []byte { return appendMessage(nil, &shard.Message{Kind: shard.MessageLockRequest}) }
 	for name, encoded := range map[string][]byte{
 		"empty":           nil,
 		"truncated":       valid()[:len(valid())-1],

@@ -78,7 +78,7 @@ func encodeBatch(first *shard.Message, queue <-chan *shard.Message) (body []byte
 
 func (c *Cluster) handleMessages(_ context.Context, from peer.Caller, body []byte) ([]byte, error) {
 	r := c.running.Load()
-	if r == nil || from.Stranger {
+	if r == nil || from.Foreign {
 		return nil, errNotStarted
 	}
 	var batch []*shard.Message

@@ -12,7 +12,7 @@ import (
 // A batch fits in one call however large its messages are, and no message is dropped.
 func TestLargeMessagesAreBatchedWithinTheCallLimit(t *testing.T) {
 	asks := func(keys int) *shard.Message {
-		m := &shard.Message{Kind: shard.MessageAsk, Needs: make([]lock.Need, keys)}
+		m := &shard.Message{Kind: shard.MessageLockRequest, Needs: make([]lock.Need, keys)}
 		for i := range m.Needs {
 			m.Needs[i] = lock.Need{Key: strings.Repeat("\x01", lock.MaxKeyBytes), Mode: lock.X} // escaped as \u0001
 		}

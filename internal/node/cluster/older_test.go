@@ -37,7 +37,7 @@ func TestOlderLeaderRejectsUnsupportedCalls(t *testing.T) {
 			return err
 		},
 		"owner": func(ctx context.Context) error {
-			_, err := at.Begin(as(ctx, "shop"), wire.Beginning{})
+			_, err := at.Begin(as(ctx, "shop"), wire.BeginRequest{})
 			return err
 		},
 		"orphan": func(ctx context.Context) error {
@@ -53,7 +53,7 @@ func TestOlderLeaderRejectsUnsupportedCalls(t *testing.T) {
 			return err
 		},
 		"check": func(ctx context.Context) error {
-			_, err := at.Begin(ctx, wire.Beginning{Check: &wire.Check{Service: "bank-a", Action: "book"}})
+			_, err := at.Begin(ctx, wire.BeginRequest{Check: &wire.Check{Service: "bank-a", Action: "book"}})
 			return err
 		},
 		"drop": func(ctx context.Context) error {

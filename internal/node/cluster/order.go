@@ -26,7 +26,7 @@ func (c *Cluster) addQueueHeads(ctx context.Context, t *wire.Transaction) {
 	for i := range t.Branches {
 		if b := &t.Branches[i]; b.Queued {
 			key := b.Service + "/" + b.Order
-			if head, err := orderHeadCall.aside(ctx, c, txn.OrderShard(key, c.Shards()), key); err == nil && head != t.ID {
+			if head, err := orderHeadCall.lookUpAt(ctx, c, txn.OrderShard(key, c.Shards()), key); err == nil && head != t.ID {
 				b.QueuedBehind = head
 			}
 		}

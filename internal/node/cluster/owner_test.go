@@ -20,8 +20,8 @@ func as(ctx context.Context, name string) context.Context {
 }
 
 // begunBy begins a transaction owned by name, once the shard's log level supports owners.
-func (w *world) begunBy(name string, shard uint32) wire.Beginning {
-	b := wire.Beginning{ID: driver.NewID().At(shard, w.shards).String(), Timeout: time.Hour, IdleTimeout: 10 * time.Minute}
+func (w *world) begunBy(name string, shard uint32) wire.BeginRequest {
+	b := wire.BeginRequest{ID: driver.NewID().WithHome(shard, w.shards).String(), Timeout: time.Hour, IdleTimeout: 10 * time.Minute}
 	w.await("a transaction with an owner", func() bool {
 		tx, err := w.other(w.leader(shard)).Begin(as(w.t.Context(), name), b)
 		return err == nil && tx.Owner == name
@@ -54,7 +54,7 @@ func TestOwnershipIsEnforcedOnEveryNode(t *testing.T) {
 			},
 			"begin": func(ctx context.Context) (wire.Transaction, error) { return at.Begin(ctx, b) },
 			"retry": func(ctx context.Context) (wire.Transaction, error) {
-				return at.Begin(ctx, wire.Beginning{RetryOf: b.ID})
+				return at.Begin(ctx, wire.BeginRequest{RetryOf: b.ID})
 			},
 			"get":       func(ctx context.Context) (wire.Transaction, error) { return at.Transaction(ctx, b.ID) },
 			"order":     func(ctx context.Context) (wire.Transaction, error) { return at.Order(ctx, b.ID) },
@@ -116,7 +116,7 @@ func TestStepErrorsDoNotLeakOtherCallersTransactions(t *testing.T) {
 		}
 	}
 
-	labeled := wire.Beginning{ID: driver.NewID().String(), Labels: wire.Labels{"order": "4711"}}
+	labeled := wire.BeginRequest{ID: driver.NewID().String(), Labels: wire.Labels{"order": "4711"}}
 	w.await("the log level supports labels", func() bool { _, err := at.Begin(as(t.Context(), "shop"), labeled); return err == nil })
 	id = labeled.ID
 	for name, shown := range map[string]bool{"shop": true, "mall": false} {

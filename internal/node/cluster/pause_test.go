@@ -24,7 +24,7 @@ func restorePaused(t *testing.T, b *wire.Backup, parts [][]byte) *world {
 	t.Helper()
 	w := newWorld(t, uint32(len(parts)))
 	m := w.add("r1")
-	change := txn.Reincarnation{Incarnation: 2, ExpireMs: uint64(time.Now().UnixMilli()), Pause: true}
+	change := txn.RestoreOptions{Incarnation: 2, ExpireMs: uint64(time.Now().UnixMilli()), Pause: true}
 	if _, err := hex.Decode(change.Cluster[:], []byte(b.Cluster)); err != nil {
 		t.Fatal(err)
 	}
@@ -38,7 +38,7 @@ func restorePaused(t *testing.T, b *wire.Backup, parts [][]byte) *world {
 	if states, err = txn.PlanRestore(states, change); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := replog.Restore(m.dir, m.name, replog.Restoration{
+	if _, err := replog.Restore(m.dir, m.name, replog.RestoreConfig{
 		Cluster: b.Cluster, Incarnation: 2, Shards: w.shards, Term: 1 << 32, Logger: slog.New(slog.DiscardHandler),
 		Snapshot: func(shard uint32) (uint64, replog.Contents, error) {
 			return states[shard].Applied(), states[shard].Capture().Write, nil
@@ -86,9 +86,9 @@ func TestRestoredClusterIsReleasedAndResolvedAtAnyNode(t *testing.T) {
 	}
 	var ids [2]string // one at each shard
 	for i := range ids {
-		ids[i] = driver.NewID().At(uint32(i), 2).String()
+		ids[i] = driver.NewID().WithHome(uint32(i), 2).String()
 		must(func(ctx context.Context) (wire.Transaction, error) {
-			return first.Begin(ctx, wire.Beginning{ID: ids[i], Timeout: time.Hour, IdleTimeout: time.Minute})
+			return first.Begin(ctx, wire.BeginRequest{ID: ids[i], Timeout: time.Hour, IdleTimeout: time.Minute})
 		})
 		must(func(ctx context.Context) (wire.Transaction, error) {
 			return first.Enlist(ctx, ids[i], wire.Step{Number: 1, Operations: []wire.StepOperation{

@@ -54,7 +54,7 @@ func TestRefillIsLimitedInRate(t *testing.T) {
 		port := peer.New(near, peer.Config{Self: "n2@2", Cluster: cluster, Addresses: addresses})
 		member := peer.New(far, peer.Config{Self: "n1@1", Cluster: cluster, Addresses: addresses})
 		member.Handle(map[string]peer.Handler{recordsCall.name: func(context.Context, peer.Caller, []byte) ([]byte, error) {
-			return encode(callResponse[[][]byte]{Answer: records}), nil
+			return encode(callResponse[[][]byte]{Response: records}), nil
 		}})
 		member.Serve()
 		log := slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug}))

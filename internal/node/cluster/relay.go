@@ -65,7 +65,7 @@ func (c *Cluster) reachable(member string) bool { return c.up(member) || c.via(m
 func (c *Cluster) send(ctx context.Context, to, name string, body []byte) ([]byte, error) {
 	if via := c.via(to); via != "" {
 		c.cfg.Relayed()
-		return c.cfg.Port.Call(ctx, via, "relay", encode(relayed{to, name, body}))
+		return c.cfg.Port.Call(ctx, via, "relay", encode(relayRequest{to, name, body}))
 	}
 	return c.cfg.Port.Call(ctx, to, name, body)
 }
@@ -76,10 +76,10 @@ func (c *Cluster) handleRelay(ctx context.Context, from peer.Caller, body []byte
 		return nil, errUnverified
 	}
 	r := c.running.Load()
-	if r == nil || from.Stranger {
+	if r == nil || from.Foreign {
 		return nil, errNotStarted
 	}
-	var q relayed
+	var q relayRequest
 	if err := decode(body, &q); err != nil {
 		return nil, err
 	}

@@ -118,7 +118,7 @@ func (c *Cluster) search() {
 	for begin := true; ; begin = false {
 		if begin || len(c.missing(r)) > 0 {
 			var all sync.WaitGroup
-			for _, a := range distinct(append(c.addresses.allAddresses(), c.cfg.Hint)) {
+			for _, a := range distinct(append(c.addresses.allAddresses(), c.cfg.JoinAddress)) {
 				if a != c.self.Peer {
 					all.Go(func() { c.probeAddress(r, a) })
 				}
@@ -140,22 +140,22 @@ func (c *Cluster) probeAddress(r *running, address string) {
 	case errors.Is(err, peer.ErrSelf): // not an error: if all nodes share the same flags, an address may lead to this node
 		err = nil
 	case err != nil:
-	case h.Founding.Cluster != r.identity.Cluster:
+	case h.Bootstrap.Cluster != r.identity.Cluster:
 		err = errors.New("the node there is not part of a cluster yet")
 	default:
 		c.addresses.addFound(h.Member, address)
 	}
-	if address != c.cfg.Hint || c.ctx.Err() != nil {
+	if address != c.cfg.JoinAddress || c.ctx.Err() != nil {
 		return
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.hintError == nil && errors.Is(err, peer.ErrRefused) {
+	if c.joinError == nil && errors.Is(err, peer.ErrRefused) {
 		c.log.Warn("the node at --join is not in this cluster: this node stays in the cluster that its data directory belongs to",
 			"address", address, "error", err,
 			"hint", "specify a node of that cluster; to join another cluster, start with an empty data directory")
 	}
-	c.hintError = err
+	c.joinError = err
 }
 
 // missing returns the members that have not responded to this node recently. Other nodes may still reach
@@ -182,8 +182,8 @@ func (c *Cluster) missingText(r *running) string {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.hintError != nil {
-		list = append(list, "no node of this cluster responds at --join "+c.cfg.Hint)
+	if c.joinError != nil {
+		list = append(list, "no node of this cluster responds at --join "+c.cfg.JoinAddress)
 	}
 	return strings.Join(list, ", ")
 }

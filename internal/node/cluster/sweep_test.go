@@ -35,7 +35,7 @@ func TestOrphanSweepCoversAllShardsAndFailsOver(t *testing.T) {
 	prepared := map[string]participant.InDoubt{foreign: {Transaction: foreign, Branch: 1, Cluster: "another"}}
 	terms := map[string]uint64{} // the term in which each branch was prepared
 	for shard := range w.shards {
-		id := driver.NewID().At(shard, w.shards).String()
+		id := driver.NewID().WithHome(shard, w.shards).String()
 		prepared[id] = participant.InDoubt{Transaction: id, Branch: 1, Cluster: first.ClusterID()}
 		terms[id] = w.leader(shard).Driver.Shard(shard).Term
 	}

@@ -55,10 +55,10 @@ func (c *Cluster) OwnVitals() (wire.Vitals, error) {
 		return wire.Vitals{}, notStarted()
 	}
 	v := c.vitalsFromStatus(r, c.self.Member)
-	v.Answered = true
+	v.Responded = true
 	r.driver.AddVitals(&v)
 	v.Memory = c.ownMemory(r)
-	v.Disk.Size, v.Disk.Free, v.Disk.MinFree = r.log.Space()
+	v.Disk.Size, v.Disk.Free, v.Disk.MinFree = r.log.DiskSpace()
 	for _, use := range slices.Sorted(maps.Keys(c.cfg.Certificates)) {
 		v.Certificates = append(v.Certificates, wire.Certificate{Use: use, Expires: c.cfg.Certificates[use]()})
 	}
@@ -103,7 +103,7 @@ func (c *Cluster) vitalsFromStatus(r *running, member string) wire.Vitals {
 		Member:   member,
 		Name:     nameOf(member),
 		Heard:    last.at,
-		DiskLow:  last.status.Low,
+		DiskLow:  last.status.LowSpace,
 		Backup:   noted.Backup,
 		Diverged: slices.Contains(noted.Diverged, member),
 	}

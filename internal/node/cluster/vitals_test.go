@@ -47,11 +47,11 @@ func TestVitalsIncludeOlderAndUnresponsiveMembers(t *testing.T) {
 	old.full.Store(true)
 	w.await("a member reports its vitals", func() bool {
 		v := at.vitalsOf(open)
-		return v.Answered && v.Disk.MinFree == 5 && slices.Equal(v.Certificates, []wire.Certificate{{Use: "api", Expires: expires}})
+		return v.Responded && v.Disk.MinFree == 5 && slices.Equal(v.Certificates, []wire.Certificate{{Use: "api", Expires: expires}})
 	})
 	w.await("an older member's status is used", func() bool {
 		v := at.vitalsOf(old)
-		return !v.Answered && v.DiskLow && len(v.Shards) == 2 && v.Shards[0].Applied > 0
+		return !v.Responded && v.DiskLow && len(v.Shards) == 2 && v.Shards[0].Applied > 0
 	})
 	if metrictest.ValueOrZero(t, open.registry, "assent_unprotected") != 1 {
 		t.Error("assent_unprotected is not 1 on an unprotected node")
@@ -59,7 +59,7 @@ func TestVitalsIncludeOlderAndUnresponsiveMembers(t *testing.T) {
 	open.stop()
 	old.stop()
 	w.await("no shard has a leader", func() bool { return metrictest.ValueOrZero(t, at.registry, "assent_shards_without_leader") == 2 })
-	if v := at.vitalsOf(open); v.Answered || v.Heard.IsZero() || v.Diverged || v.Shards[0].Leading || v.Shards[1].Leading || !at.vitalsOf(at).Answered {
+	if v := at.vitalsOf(open); v.Responded || v.Heard.IsZero() || v.Diverged || v.Shards[0].Leading || v.Shards[1].Leading || !at.vitalsOf(at).Responded {
 		t.Errorf("vitals = %+v, want those of a member that has stopped responding", v)
 	}
 }
@@ -75,7 +75,7 @@ func TestCertificateOfADeletedServiceIsNotReported(t *testing.T) {
 	})
 	due := expiry.Certificate{Expires: time.Now().Add(time.Hour), Notice: 24 * time.Hour}
 	for _, use := range []string{wire.ServiceCertificate, wire.ClientCertificate} {
-		watch.Saw(time.Now(), expiry.Holder{Use: use, Name: "mail"}, "", due)
+		watch.Record(time.Now(), expiry.Holder{Use: use, Name: "mail"}, "", due)
 	}
 	if got := m.vitalsOf(m).Presented; len(got) != 2 {
 		t.Fatalf("certificates = %+v, want the service's and the client's", got)

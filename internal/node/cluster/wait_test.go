@@ -78,7 +78,7 @@ func TestFollowerRespondsAsTheLeaderWhenAWaitEnds(t *testing.T) {
 	interact := func(service string, now bool) func(context.Context, *machine) string {
 		return func(ctx context.Context, at *machine) string {
 			id := driver.NewID().String()
-			got, err := at.Begin(ctx, wire.Beginning{ID: id, Timeout: time.Minute, IdleTimeout: time.Minute})
+			got, err := at.Begin(ctx, wire.BeginRequest{ID: id, Timeout: time.Minute, IdleTimeout: time.Minute})
 			if err == nil {
 				got, err = at.Enlist(ctx, id, wire.Step{Number: 1, Operations: []wire.StepOperation{{Operation: operation(service), Now: now}}})
 			}

@@ -46,7 +46,7 @@ func TestRevertedDirectoryCannotFormQuorum(t *testing.T) {
 	start(n2, n3)
 	select {
 	case err := <-n2.fatal:
-		if !errors.Is(err, replog.ErrPutBack) {
+		if !errors.Is(err, replog.ErrReverted) {
 			t.Fatal(err)
 		}
 	case <-time.After(30 * time.Second):

@@ -55,11 +55,11 @@ func inZones(name string, zones []string) bool {
 	return slices.ContainsFunc(zones, func(other string) bool { return zone.Same(name, other) })
 }
 
-// foundingVoters chooses each shard's initial voters for a new cluster, spread across zones (Founding.Voters). zones
+// foundingVoters chooses each shard's initial voters for a new cluster, spread across zones (BootstrapInfo.Voters). zones
 // has the founders' zones, in the order of the founders. The result is nil unless every founder has a zone. That
 // condition also rules out a founder of an older version, which would ignore the result and bootstrap with different
 // voters.
-func (c *Cluster) foundingVoters(f *Founding, zones []string) [][]int {
+func (c *Cluster) foundingVoters(f *BootstrapInfo, zones []string) [][]int {
 	if len(f.Founders) <= f.Replicas || slices.Contains(zones, "") {
 		return nil
 	}
@@ -69,7 +69,7 @@ func (c *Cluster) foundingVoters(f *Founding, zones []string) [][]int {
 	}
 	slices.SortFunc(members, func(a, b placement.Member) int { return cmp.Compare(a.ID, b.ID) })
 	var rows [][]int
-	for _, voters := range placement.Found(members, min(int(f.Shards), len(members)), f.Replicas) {
+	for _, voters := range placement.InitialVoters(members, min(int(f.Shards), len(members)), f.Replicas) {
 		var row []int
 		for _, id := range voters {
 			row = append(row, slices.Index(f.Founders, id))

@@ -14,7 +14,7 @@ type auditList struct {
 
 type auditRow struct {
 	*wire.AuditEntry
-	Deed string // the action in words; the page appends its subject
+	Label string // the action in words; the page appends its subject
 }
 
 var auditLabels = map[string]string{

@@ -24,7 +24,7 @@ func TestNoFormAbortsACheckedTransactionSilently(t *testing.T) {
 	shop := w.service("shop")
 	shop.answer("do", 503, "")
 	shop.answer("prepare", 503, "")
-	checked, err := w.Begin(t.Context(), wire.Beginning{IdleTimeout: 200 * time.Millisecond, Check: &wire.Check{Service: "shop", Action: "book", Payload: []byte(`1`)}})
+	checked, err := w.Begin(t.Context(), wire.BeginRequest{IdleTimeout: 200 * time.Millisecond, Check: &wire.Check{Service: "shop", Action: "book", Payload: []byte(`1`)}})
 	testkit.NoError(t, err)
 	_, err = w.Enlist(t.Context(), checked.ID, wire.Step{Number: 1, Operations: []wire.StepOperation{{Operation: message("mail")}}})
 	testkit.NoError(t, err)

@@ -82,7 +82,7 @@ func (d *clusterDetail) addShard(s *wire.ShardReplicas) shardRow {
 		if n.ID == s.Leader && !n.down() {
 			n.Leads++
 			row.Leader, ahead = n, n.replica(s.Shard)
-			if ahead != nil && n.Vitals.Answered {
+			if ahead != nil && n.Vitals.Responded {
 				row.Open = number(ahead.Open)
 			}
 		}

@@ -30,15 +30,15 @@ func coverageOf(c wire.Coverage) *coverage {
 	return &coverage{Off: c.Off, CompleteSince: c.CompleteSince, Gaps: gaps[:shown], OtherGaps: len(gaps) - shown}
 }
 
-// Flawed reports whether a search can have missed a recent transaction.
-func (c *coverage) Flawed() bool { return c.Off || c.Unavailable || len(c.Gaps)+c.OtherGaps > 0 }
+// Incomplete reports whether a search can have missed a recent transaction.
+func (c *coverage) Incomplete() bool { return c.Off || c.Unavailable || len(c.Gaps)+c.OtherGaps > 0 }
 
 // CoverageOf returns the coverage that comes with the error for an id that the history lacks, or else nil.
 func (*pageRequest) CoverageOf(err *reason.Error) *coverage {
 	c := coverage{Off: err.Details["history"] == "off", Unavailable: err.Details["history"] == "unavailable"}
 	c.CompleteSince, _ = time.Parse(time.RFC3339, err.Details["history_complete_since"]) // zero if absent
 	c.OtherGaps, _ = strconv.Atoi(err.Details["history_gaps"])                           // likewise
-	if err.Code != reason.IDExpired || !c.Flawed() && c.CompleteSince.IsZero() {
+	if err.Code != reason.IDExpired || !c.Incomplete() && c.CompleteSince.IsZero() {
 		return nil
 	}
 	return &c

@@ -18,8 +18,8 @@ type findingsPage struct {
 
 type findingView struct {
 	findings.Finding
-	Visit *pageRequest
-	Ways  []remedyView
+	Request  *pageRequest
+	Remedies []remedyView
 
 	// These are set if the finding shares advice with others. The fields above then omit that advice.
 	Shared  *sharedAdvice
@@ -37,7 +37,7 @@ type sharedAdvice struct {
 // remedyView is a remedy as the page shows it. It has a button if the console supports the action and the
 // viewer is authorized to perform it.
 type remedyView struct {
-	findings.Way
+	findings.Remedy
 	Label, To string
 	AtOnce    bool // the button acts immediately, without a form
 	Denied    bool
@@ -88,18 +88,18 @@ func (v *pageRequest) findingViews(g *findings.Group) (views []findingView) {
 	}
 	for n, m := range g.Members {
 		f := &v.snapshot.Findings[m]
-		shown := findingView{Finding: *f, Visit: v, Shared: shared, First: shared != nil && n == 0}
+		shown := findingView{Finding: *f, Request: v, Shared: shared, First: shared != nil && n == 0}
 		if g.NotAffected != "" {
 			shown.NotAffected = ""
 		}
 		if g.Outlook != "" {
 			shown.Outlook = ""
 		}
-		for i, w := range f.Ways {
-			if remedy := v.remedyView(f, w); g.SharesWay(i) {
+		for i, r := range f.Remedies {
+			if remedy := v.remedyView(f, r); g.SharesRemedy(i) {
 				shown.Buttons = append(shown.Buttons, remedy)
 			} else {
-				shown.Ways = append(shown.Ways, remedy)
+				shown.Remedies = append(shown.Remedies, remedy)
 			}
 		}
 		views = append(views, shown)
@@ -117,37 +117,37 @@ func (p findingsPage) Warns() bool {
 	return slices.ContainsFunc(p.Later, func(f findingView) bool { return f.Severity == findings.Warning })
 }
 
-func (v *pageRequest) remedyView(f *findings.Finding, w findings.Way) remedyView {
-	b, ok := buttons[w.Action]
+func (v *pageRequest) remedyView(f *findings.Finding, r findings.Remedy) remedyView {
+	b, ok := buttons[r.Action]
 	p := v.pages[b.page]
 	if !ok || p == nil {
-		return remedyView{Way: w}
+		return remedyView{Remedy: r}
 	}
 	var services []string
-	if b.parameter == "service" && w.Action != findings.ShowMessages && w.Action != findings.ShowService {
-		services = []string{w.Target}
+	if b.parameter == "service" && r.Action != findings.ShowMessages && r.Action != findings.ShowService {
+		services = []string{r.Target}
 	}
 	switch {
 	case !v.May(p.method, services...):
-		return remedyView{Way: w, Denied: true}
+		return remedyView{Remedy: r, Denied: true}
 		// the service's other branches are healthy
-	case w.Action == findings.Settle && (f.Kind == findings.UndoStuck || f.Kind == findings.NotDelivered):
-		return remedyView{Way: w, Label: "Choose a branch…", To: listURL(f.Affected[0].Filter)}
-	case w.Action == findings.Settle && f.Kind == findings.MessageFailing:
-		return remedyView{Way: w, Label: "Choose a message…", To: listURL(f.Affected[0].Filter)}
-	case w.Action == findings.Repair:
-		id, branch, _ := strings.Cut(w.Target, "/")
-		return remedyView{Way: w, Label: b.label, To: link(p.name, "id", id, "branch", branch)}
-	case w.Action == findings.ShowMessages:
-		return remedyView{Way: w, Label: b.label, To: link(p.name, "state", wire.ListFailing, "service", w.Target)}
-	case w.Action == findings.ResolveRestored:
-		return remedyView{Way: w, Label: b.label, To: link(p.name, "state", wire.ListRestored)}
-	case w.Action == findings.Wake && (f.Kind == findings.Orphan || f.Kind == findings.SweepFailing || f.Kind == findings.CleanupFailing):
-		return remedyView{Way: w, Label: "Sweep now", To: link(p.name, "service", w.Target, "sweep", "yes"), AtOnce: true}
-	case w.Action == findings.Resolve && f.Kind == findings.Hazard && f.HeldUp() > 1:
-		return remedyView{Way: w, Label: "Resolve all…", To: link(p.name, "service", f.Subject)}
+	case r.Action == findings.Settle && (f.Kind == findings.UndoStuck || f.Kind == findings.NotDelivered):
+		return remedyView{Remedy: r, Label: "Choose a branch…", To: listURL(f.Affected[0].Filter)}
+	case r.Action == findings.Settle && f.Kind == findings.MessageFailing:
+		return remedyView{Remedy: r, Label: "Choose a message…", To: listURL(f.Affected[0].Filter)}
+	case r.Action == findings.Repair:
+		id, branch, _ := strings.Cut(r.Target, "/")
+		return remedyView{Remedy: r, Label: b.label, To: link(p.name, "id", id, "branch", branch)}
+	case r.Action == findings.ShowMessages:
+		return remedyView{Remedy: r, Label: b.label, To: link(p.name, "state", wire.ListFailing, "service", r.Target)}
+	case r.Action == findings.ResolveRestored:
+		return remedyView{Remedy: r, Label: b.label, To: link(p.name, "state", wire.ListRestored)}
+	case r.Action == findings.Wake && (f.Kind == findings.Orphan || f.Kind == findings.SweepFailing || f.Kind == findings.CleanupFailing):
+		return remedyView{Remedy: r, Label: "Sweep now", To: link(p.name, "service", r.Target, "sweep", "yes"), AtOnce: true}
+	case r.Action == findings.Resolve && f.Kind == findings.Hazard && f.TotalAffected() > 1:
+		return remedyView{Remedy: r, Label: "Resolve all…", To: link(p.name, "service", f.Subject)}
 	}
-	return remedyView{Way: w, Label: b.label, To: link(p.name, b.parameter, w.Target), AtOnce: p.read == nil}
+	return remedyView{Remedy: r, Label: b.label, To: link(p.name, b.parameter, r.Target), AtOnce: p.read == nil}
 }
 
 // listURL returns the URL of the page that lists what the filter selects.

@@ -32,9 +32,9 @@ func TestManyFindingsShareTheirAdviceAndKeepTheirButtons(t *testing.T) {
 		for i := range 4 {
 			name := fmt.Sprintf("%s-%d", severity, i)
 			d.findings = append(d.findings, findings.Finding{
-				Kind: findings.ServiceSilent, Severity: severity, Subject: name, Cause: name + " has not responded", Said: hostile,
-				NotAffected: "Work without " + name + " completes.", Outlook: "Assent keeps retrying.", NextTry: time.Now().Add(time.Hour),
-				Ways: []findings.Way{
+				Kind: findings.ServiceSilent, Severity: severity, Subject: name, Cause: name + " has not responded", LastError: hostile,
+				NotAffected: "Work without " + name + " completes.", Outlook: "Assent keeps retrying.", NextRetry: time.Now().Add(time.Hour),
+				Remedies: []findings.Remedy{
 					{Case: "It is down", Advice: "Start it. " + hostile, Command: "assent service wake " + name, Action: findings.Wake, Target: name},
 					{Case: "An instance is gone", Advice: fmt.Sprintf("Remove pod-%d.", i)},
 				},

@@ -62,7 +62,7 @@ func newWorldOf(t *testing.T, shards shard.Config, nodes int, roles ...string) *
 	w := &world{t: t, tokens: map[string]string{}}
 	cfg := node.Config{
 		HTTP: "127.0.0.1:0", Shards: uint32(nodes), Founders: map[string]string{},
-		Cluster: cluster.Config{LeaderPatience: 15 * time.Second},
+		Cluster: cluster.Config{LeaderTimeout: 15 * time.Second},
 		Node:    driver.Config{Shard: shards, LowSpace: func() bool { return false }},
 		History: history.Config{MaxAge: time.Hour},
 		Log:     replog.Config{OnFatal: func(err error) { panic(err) }},

@@ -9,10 +9,10 @@ import (
 // flash is the result of an action, shown as a flash message on the next page. It travels in a cookie, because
 // any node may serve that page.
 type flash struct {
-	Text, More string
-	Said       string // error text from the service
-	Grave      bool
-	Undo       string // URL of the form that reverts the action
+	Text, More   string
+	ServiceError string `json:"Said"`
+	Critical     bool   `json:"Grave"`
+	Undo         string // URL of the form that reverts the action
 
 	Failures []bulkFailure `json:"-"` // shown on a separate page instead of being stored in the cookie
 }
@@ -25,13 +25,13 @@ const (
 )
 
 func (v *pageRequest) redirectWithFlash(t flash) error {
-	t.Said = fmt.Sprintf("%.250s", t.Said)
+	t.ServiceError = fmt.Sprintf("%.250s", t.ServiceError)
 	text, err := json.Marshal(t)
 	if err != nil {
 		return fmt.Errorf("encode the result of an action: %w", err)
 	}
-	if len(url.QueryEscape(string(text))) > maxCookieBytes && t.More+t.Said+t.Undo != "" {
-		return v.redirectWithFlash(flash{Text: t.Text, Grave: t.Grave})
+	if len(url.QueryEscape(string(text))) > maxCookieBytes && t.More+t.ServiceError+t.Undo != "" {
+		return v.redirectWithFlash(flash{Text: t.Text, Critical: t.Critical})
 	}
 	v.setCookie(flashCookie, string(text))
 	Redirect(v.w, v.Back())

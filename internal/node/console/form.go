@@ -29,11 +29,11 @@ type form struct {
 
 // effect is one line of a form's preview.
 type effect struct {
-	N     int
-	Text  string
-	Link  string
-	Items []template.HTML // the first few of the N affected items
-	Care  bool
+	N       int
+	Text    string
+	Link    string
+	Items   []template.HTML // the first few of the N affected items
+	Warning bool
 }
 
 type question struct {
@@ -66,7 +66,7 @@ func (e effect) listing(items []string, show func(string) template.HTML) effect 
 }
 
 func (e effect) withWarning() effect {
-	e.Care = true
+	e.Warning = true
 	return e
 }
 
@@ -114,7 +114,7 @@ func (v *pageRequest) act(ctx context.Context) (flash, error) {
 	if v.page.read != nil && input.Value(v.Typed("reason")) == "" {
 		return flash{}, reason.New(reason.InvalidField, "enter one for the audit trail", "the reason is missing")
 	}
-	ctx, err := v.gate.Because(ctx, v.Typed("reason"))
+	ctx, err := v.gate.WithReason(ctx, v.Typed("reason"))
 	if err != nil {
 		return flash{}, err
 	}

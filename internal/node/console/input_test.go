@@ -80,7 +80,7 @@ func TestPastedIDsAndFiltersAreNormalized(t *testing.T) {
 	}
 
 	twin := id[:24] + "0000" + id[28:]
-	_, err := w.Begin(t.Context(), wire.Beginning{ID: twin})
+	_, err := w.Begin(t.Context(), wire.BeginRequest{ID: twin})
 	testkit.NoError(t, err)
 	for short, want := range map[string]string{id[28:]: twin, "00000000": "No transaction with an id that ends in 00000000", "order 7": "is not a valid transaction id"} {
 		if r := w.follow("transaction?id=" + url.QueryEscape(short)); strings.Contains(r.body, `class="id-full"`) || !strings.Contains(r.body, want) {
@@ -108,7 +108,7 @@ func TestMissingPageIsStyled(t *testing.T) {
 func TestPagesEscapeControlCharacters(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	tx, err := w.Begin(t.Context(), wire.Beginning{})
+	tx, err := w.Begin(t.Context(), wire.BeginRequest{})
 	testkit.NoError(t, err)
 	_, err = w.Rollback(wire.WithCaller(t.Context(), wire.Caller{Name: "eve\u009b", Others: true, Reason: "ticket \u202e1174"}), tx.ID)
 	testkit.NoError(t, err)

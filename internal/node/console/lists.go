@@ -53,7 +53,7 @@ func pageOf[T any](v *pageRequest, list []T, size int, order string) ([]T, pager
 	if after := v.Query.Get("after"); after != "" {
 		var err error
 		if from, err = strconv.Atoi(after); err != nil || from < 0 {
-			return nil, pager{}, wire.NotAToken(after)
+			return nil, pager{}, wire.InvalidPageToken(after)
 		}
 	}
 	if from >= len(list) {

@@ -78,8 +78,8 @@ func (v *pageRequest) logout(back string) {
 // uses a client certificate.
 func (v *pageRequest) HasToken() bool { return v.cookie(tokenCookie) != "" }
 
-// InTheClear reports whether a token would cross a network unencrypted.
-func (v *pageRequest) InTheClear() bool {
+// Unencrypted reports whether a token would cross a network unencrypted.
+func (v *pageRequest) Unencrypted() bool {
 	host := (&url.URL{Host: v.r.Host}).Hostname()
 	return !v.usesTLS() && host != "localhost" && !net.ParseIP(host).IsLoopback()
 }

@@ -35,12 +35,12 @@ type Reader interface {
 type Operator interface { //nolint:interfacebloat // one method for each form
 	// Changed invalidates the cached snapshot, so that the next one reflects an action.
 	Changed()
-	Wake(ctx context.Context, service string) (wire.Waking, error)
+	Wake(ctx context.Context, service string) (wire.WakeResult, error)
 	DeleteService(ctx context.Context, name string) (wire.Service, error)
 	RemoveInstance(ctx context.Context, at wire.InstanceRef) (wire.Service, error)
 	PutService(ctx context.Context, s wire.ServiceSpec) (wire.Service, error)
 	Settle(ctx context.Context, id, branch string, s wire.Settlement) (wire.Transaction, error)
-	RetryBranch(ctx context.Context, id, branch string) (wire.Retried, error)
+	RetryBranch(ctx context.Context, id, branch string) (wire.RetryResult, error)
 	RepairReservation(ctx context.Context, q wire.Repair) (wire.Repaired, error)
 	Rollback(ctx context.Context, id string) (wire.Transaction, error)
 	Resolve(ctx context.Context, id string, r wire.Resolution) (wire.Transaction, error)
@@ -53,8 +53,8 @@ type Operator interface { //nolint:interfacebloat // one method for each form
 type Gate interface {
 	// Enter admits r as a request for the given API method. If it succeeds, the caller must call leave.
 	Enter(r *http.Request, method string) (ctx context.Context, viewer Viewer, leave func(), err error)
-	// Because attaches the operator's reason to the calls that are made with the returned context.
-	Because(ctx context.Context, why string) (context.Context, error)
+	// WithReason attaches the operator's reason to the calls that are made with the returned context.
+	WithReason(ctx context.Context, why string) (context.Context, error)
 	// Explain converts err to the error and HTTP status that the API would return.
 	Explain(err error) (*reason.Error, int)
 }

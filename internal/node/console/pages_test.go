@@ -88,7 +88,7 @@ func (w *world) deadlock(service string, keys [2]string) {
 	}
 	var ids [2]string
 	for i, key := range keys {
-		tx, err := w.Begin(w.t.Context(), wire.Beginning{Timeout: patience, IdleTimeout: patience})
+		tx, err := w.Begin(w.t.Context(), wire.BeginRequest{Timeout: patience, IdleTimeout: patience})
 		testkit.NoError(w.t, err)
 		ids[i] = tx.ID
 		testkit.NoError(w.t, lock(w.t.Context(), tx.ID, 1, key))

@@ -26,7 +26,7 @@ const (
 
 type branchValue struct {
 	Name, Text string
-	Cut        bool
+	Truncated  bool
 }
 
 // valueOf joins JSON values and truncates the result to the limits. used counts the bytes that the page

@@ -35,7 +35,7 @@ func previewRelease(ctx context.Context, v *pageRequest) (view, error) {
 			return view{}, err
 		}
 		e := countedEffect(len(list.Transactions), kind.one, kind.many, kind.text)
-		e.Link, e.Care = link("transactions", "state", kind.state), kind.warn
+		e.Link, e.Warning = link("transactions", "state", kind.state), kind.warn
 		if list.NextPageToken != "" {
 			e.Text = "or more " + e.Text
 		}

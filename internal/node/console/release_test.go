@@ -26,7 +26,7 @@ func (w *world) restorePaused() {
 	backup.Release()
 	testkit.NoError(w.t, w.Close())
 
-	change := txn.Reincarnation{Incarnation: 2, ExpireMs: uint64(time.Now().UnixMilli()), Pause: true}
+	change := txn.RestoreOptions{Incarnation: 2, ExpireMs: uint64(time.Now().UnixMilli()), Pause: true}
 	_, err = hex.Decode(change.Cluster[:], []byte(backup.Cluster))
 	testkit.NoError(w.t, err)
 	cfg := w.config
@@ -35,7 +35,7 @@ func (w *world) restorePaused() {
 	testkit.NoError(w.t, err)
 	states, err := txn.PlanRestore([]*txn.State{st}, change)
 	testkit.NoError(w.t, err)
-	_, err = replog.Restore(cfg.Data, cfg.Name, replog.Restoration{
+	_, err = replog.Restore(cfg.Data, cfg.Name, replog.RestoreConfig{
 		Cluster: backup.Cluster, Incarnation: 2, Shards: 1, Term: 1 << 20, Logger: slog.New(slog.DiscardHandler),
 		Snapshot: func(uint32) (uint64, replog.Contents, error) {
 			return states[0].Applied(), states[0].Capture().Write, nil

@@ -42,5 +42,5 @@ func repair(ctx context.Context, v *pageRequest) (flash, error) {
 	}
 	q := wire.Repair{ID: v.Query.Get("id"), Branch: v.Query.Get("branch"), Discard: method == "discard", Reason: v.Typed("reason")}
 	r, err := v.api.RepairReservation(ctx, q)
-	return flash{Text: r.Result.Text(), Said: r.Error, Grave: !r.Result.Fulfills(q.Discard)}, err
+	return flash{Text: r.Result.Text(), ServiceError: r.Error, Critical: !r.Result.Fulfills(q.Discard)}, err
 }

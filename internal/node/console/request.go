@@ -22,12 +22,12 @@ type pageRequest struct {
 	snapshot *findings.Snapshot // nil unless the viewer has read access
 	static   bool               // the page searches the history, which is too costly to repeat every few seconds
 
-	Query   url.Values
-	Now     time.Time
-	Viewer  Viewer
-	Sought  string        // the text in the search box
-	Flash   *flash        // result of the action that redirected here, or nil
-	Problem *reason.Error // why the form was rejected
+	Query      url.Values
+	Now        time.Time
+	Viewer     Viewer
+	SearchText string        // the text in the search box
+	Flash      *flash        // result of the action that redirected here, or nil
+	Problem    *reason.Error // why the form was rejected
 }
 
 // May reports whether the viewer may call the API method. Templates use it to decide which actions to offer:

@@ -89,7 +89,7 @@ func (s serviceRow) state() (rank int, class, label string) {
 		return 2, "run", "Working"
 	case f != nil:
 		return 2, "note", s.findingLabel()
-	case s.Health.Answered.IsZero():
+	case s.Health.Responded.IsZero():
 		return 4, "note", "No response yet"
 	}
 	return 3, "done", "Responding"

@@ -27,7 +27,7 @@ func (f *form) addPending(d *pendingKind, branches []string) {
 		id, _, _ := strings.Cut(branch, "/")
 		return idLink(id)
 	})
-	e.Care = d != pendingRollback
+	e.Warning = d != pendingRollback
 	f.add(e)
 	f.Hidden[d.Name+".branches"] = strings.Join(branches, " ")
 }
@@ -57,7 +57,7 @@ func previewSettle(ctx context.Context, v *pageRequest) (view, error) {
 		}}, nil
 	case len(o.ids) == 0:
 		return nothingToDo(title, "Nothing is open at %s.", s.Name)
-	case s.Health.Failures == 0 && s.Health.Answered.IsZero():
+	case s.Health.Failures == 0 && s.Health.Responded.IsZero():
 		return nothingToDo(title,
 			"No call to %s has succeeded or failed yet, for example because a leader has just changed. Reload this page in a few seconds.", s.Name)
 	case !failing(&s.Health):

@@ -47,14 +47,14 @@ func readTransaction(ctx context.Context, v *pageRequest) (view, error) {
 	for i := range t.Branches {
 		b := branchDetail{branch: branch{&t.Branches[i]}, Message: pendingKindOf(&t, &t.Branches[i]) == pendingAction}
 		add := func(name string, values ...[]byte) {
-			if value := valueOf(name, &used, values...); value.Text != "" || value.Cut {
+			if value := valueOf(name, &used, values...); value.Text != "" || value.Truncated {
 				b.Values = append(b.Values, value)
 			}
 		}
 		add("Payloads", b.Payloads...)
 		add("Results", b.Results...)
 		add("Result", b.Result)
-		if b.Fails() || b.openHazard() {
+		if b.Failing() || b.openHazard() {
 			d.Parts = append(d.Parts, b)
 		} else {
 			healthy = append(healthy, b)

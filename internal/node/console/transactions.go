@@ -156,13 +156,13 @@ func readTransactions(ctx context.Context, v *pageRequest) (view, error) {
 		Ages: optionTags(ageOptions, v.Query.Get("age")), Reasons: optionTags(reasonOptions, q.Reason),
 		Filtered: q.Service+q.Reason+v.Query.Get("age")+v.Query.Get("within") != "",
 	}
-	d.Subject, v.Sought = describeSearch(&q)
+	d.Subject, v.SearchText = describeSearch(&q)
 	var readings []search.Reading
 	if text := v.Query.Get("q"); text != "" {
 		if readings, err = search.Parse(text); err != nil {
 			return view{}, err
 		}
-		d.Subject, v.Sought = "the label or key "+text, text
+		d.Subject, v.SearchText = "the label or key "+text, text
 	}
 	unbounded := option{"", "Any time"}
 	if d.Subject == "" {

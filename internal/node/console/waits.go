@@ -25,7 +25,7 @@ type waitList struct {
 type waitNode struct {
 	*waiter
 	For      string         // time since waiter.Since, formatted
-	Standing *statusSummary // set only for a root whose transaction could be read
+	Status   *statusSummary // set only for a root whose transaction could be read
 	Children []*waitNode
 	More     int // number of omitted children and their descendants
 }
@@ -62,7 +62,7 @@ func readWaits(ctx context.Context, v *pageRequest) (view, error) {
 	d.Trees = v.prune(roots, widest)
 	for _, root := range d.Trees {
 		if t, err := v.api.Transaction(ctx, root.ID); err == nil { // the tree is useful even if this fails
-			root.Standing = new(summarizeStatus(&t))
+			root.Status = new(summarizeStatus(&t))
 		}
 	}
 	d.Graph = graphOf(d.Trees)

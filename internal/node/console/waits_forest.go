@@ -18,11 +18,11 @@ type forest struct {
 
 // waiter is a transaction that waits for a lock or blocks another transaction.
 type waiter struct {
-	ID     string
-	Lock   *wire.Lock // the lock that it waits for, or nil
-	Since  time.Time  // when it began to wait or, if it is not waiting, when it began
-	Behind int        // number of descendants
-	Circle bool       // it waits for one of its descendants, and was made a root to break the cycle
+	ID      string
+	Lock    *wire.Lock // the lock that it waits for, or nil
+	Since   time.Time  // when it began to wait or, if it is not waiting, when it began
+	Behind  int        // number of descendants
+	InCycle bool       // it waits for one of its descendants, and was made a root to break the cycle
 
 	parent   *waiter
 	children []*waiter
@@ -57,7 +57,7 @@ func forestOf(locks []wire.Lock) forest {
 			w.walk = i + 1
 		}
 		if w != nil && w.walk == i+1 {
-			w.parent, w.Circle = nil, true
+			w.parent, w.InCycle = nil, true
 		}
 	}
 	top := &waiter{}

@@ -18,8 +18,8 @@ type graph struct {
 }
 
 type box struct {
-	X, Y                   int
-	Look, Name, Text, Link string
+	X, Y                    int
+	Class, Name, Text, Link string
 }
 
 func graphOf(trees []*waitNode) graph {
@@ -35,10 +35,10 @@ func graphOf(trees []*waitNode) graph {
 func (g *graph) draw(t *waitNode, x, y int) int {
 	b := box{X: x, Y: y, Name: idSuffix(t.ID), Text: "waiting " + t.For, Link: link("transaction", "id", t.ID)}
 	if t.Lock == nil {
-		b.Look, b.Text = "first", "blocks "+number(t.Behind)
+		b.Class, b.Text = "first", "blocks "+number(t.Behind)
 	}
-	if s := t.Standing; s != nil && (s.Hazard || firstBranch(s.Transaction, branch.Fails) != nil) {
-		b.Look = "root"
+	if s := t.Status; s != nil && (s.Hazard || firstBranch(s.Transaction, branch.Failing) != nil) {
+		b.Class = "root"
 	}
 	g.add(b)
 	next := y
@@ -48,7 +48,9 @@ func (g *graph) draw(t *waitNode, x, y int) int {
 	}
 	if t.More > 0 {
 		g.connect(b, next)
-		g.add(box{X: x + layerStep, Y: next, Look: "more", Name: number(t.More) + " more", Text: "view all", Link: link("waits", "behind", t.ID)})
+		g.add(box{
+			X: x + layerStep, Y: next, Class: "more", Name: number(t.More) + " more", Text: "view all", Link: link("waits", "behind", t.ID),
+		})
 		next += rowStep
 	}
 	return max(next, y+rowStep)

@@ -15,15 +15,15 @@ func wakeService(ctx context.Context, v *pageRequest) (flash, error) {
 		return flash{}, err
 	case v.Query.Has("sweep"):
 		return flash{Text: "A sweep of " + name + " has started.", More: "The finding clears if the sweep finds no problems."}, nil
-	case w.Asked == 0:
+	case w.Called == 0:
 		return flash{Text: "There is nothing to retry at " + name + " right now."}, nil
-	case w.Answered == 0 && w.Service.Health.Cause == failure.NoResponse:
-		return flash{Text: name + " is still not responding.", Said: w.Error, Grave: true}, nil
-	case w.Answered == 0:
-		return flash{Text: "Calls to " + name + " still fail.", Said: w.Error, Grave: true}, nil
+	case w.Responded == 0 && w.Service.Health.Cause == failure.NoResponse:
+		return flash{Text: name + " is still not responding.", ServiceError: w.Error, Critical: true}, nil
+	case w.Responded == 0:
+		return flash{Text: "Calls to " + name + " still fail.", ServiceError: w.Error, Critical: true}, nil
 	}
 	return flash{
-		Text: fmt.Sprintf("%s responded for %s of %s.", name, number(w.Answered), count(w.Asked, "branch", "branches")),
-		Said: w.Error, Grave: w.Answered < w.Asked,
+		Text:         fmt.Sprintf("%s responded for %s of %s.", name, number(w.Responded), count(w.Called, "branch", "branches")),
+		ServiceError: w.Error, Critical: w.Responded < w.Called,
 	}, nil
 }

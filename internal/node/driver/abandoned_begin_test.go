@@ -14,11 +14,11 @@ import (
 // A client that gets no response to a begin rolls back the id that it generated. The two requests may arrive in
 // either order.
 
-func newAttempt() wire.Beginning {
-	return wire.Beginning{ID: driver.NewID().ForKey(orderKey).String(), IdempotencyKey: orderKey, Timeout: time.Hour, IdleTimeout: time.Hour}
+func newAttempt() wire.BeginRequest {
+	return wire.BeginRequest{ID: driver.NewID().ForKey(orderKey).String(), IdempotencyKey: orderKey, Timeout: time.Hour, IdleTimeout: time.Hour}
 }
 
-func (s *system) wantBegin(t *testing.T, b wire.Beginning, state wire.TxnState) {
+func (s *system) wantBegin(t *testing.T, b wire.BeginRequest, state wire.TxnState) {
 	t.Helper()
 	if got, err := s.driver.Begin(t.Context(), b); err != nil || got.ID != b.ID || got.State != state {
 		t.Errorf("the begin of %s: got %s %s, %v; want it to be %s", b.ID, got.ID, got.State, err, state)

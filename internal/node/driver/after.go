@@ -23,9 +23,9 @@ func comesAfter(after []uint32, self, other int) []uint32 {
 
 // checkOrder rejects dependencies under which some branch could never start.
 func checkOrder(branches []txn.Branch) *reason.Error {
-	follows := func(i uint32) bool { return branches[i].Act != nil && branches[i].Act.Kind == txn.Retriable }
+	follows := func(i uint32) bool { return branches[i].Action != nil && branches[i].Action.Kind == txn.Retriable }
 	t := txn.Txn{Branches: branches, StrictOrder: true}
-	order := t.Order()
+	order := t.Dependencies()
 	entered, left := make([]bool, len(branches)), make([]bool, len(branches))
 	var visit func(i uint32) *reason.Error
 	visit = func(i uint32) *reason.Error {
@@ -41,7 +41,7 @@ func checkOrder(branches []txn.Branch) *reason.Error {
 			if follows(j) && !follows(i) {
 				return reason.New(reason.InvalidOrder, `remove it from "after"`,
 					"an operation at service %q runs before the commit, but waits for action %q of service %q, which runs after the commit",
-					branches[i].Service, branches[j].Act.Name, branches[j].Service).About("operations")
+					branches[i].Service, branches[j].Action.Name, branches[j].Service).About("operations")
 			}
 			if err := visit(j); err != nil {
 				return err
@@ -64,7 +64,7 @@ func checkBeginOrder(c *txn.Begin) *reason.Error {
 	}
 	branches := make([]txn.Branch, len(c.Branches))
 	for i, b := range c.Branches {
-		branches[i] = txn.Branch{Service: b.Service, Act: b.Act, After: b.After}
+		branches[i] = txn.Branch{Service: b.Service, Action: b.Action, After: b.After}
 	}
 	return checkOrder(branches)
 }
@@ -82,7 +82,7 @@ func (d *Driver) checkStepOrder(ctx context.Context, c *txn.Enlist, keyed bool) 
 			nonOwner = isNonOwner(ctx, t.Owner)
 			for i := range t.Branches {
 				b := &t.Branches[i]
-				branches = append(branches, txn.Branch{Service: b.Service, Act: b.Act, After: slices.Clone(b.After)})
+				branches = append(branches, txn.Branch{Service: b.Service, Action: b.Action, After: slices.Clone(b.After)})
 			}
 		}
 	}); err != nil {
@@ -94,10 +94,10 @@ func (d *Driver) checkStepOrder(ctx context.Context, c *txn.Enlist, keyed bool) 
 	branchIndex := make([]int, len(c.Ops))
 	for i, op := range c.Ops {
 		service := c.Branches[op.Branch].Service
-		at := slices.IndexFunc(branches, func(b txn.Branch) bool { return b.Service == service && b.Act == nil })
-		if at < 0 || op.Act != nil {
+		at := slices.IndexFunc(branches, func(b txn.Branch) bool { return b.Service == service && b.Action == nil })
+		if at < 0 || op.Action != nil {
 			at = len(branches)
-			branches = append(branches, txn.Branch{Service: service, Act: op.Act})
+			branches = append(branches, txn.Branch{Service: service, Action: op.Action})
 		}
 		branchIndex[i] = at
 		for _, j := range op.After {

@@ -28,12 +28,12 @@ func (l Lists) Audit(ctx context.Context, q wire.AuditQuery) (wire.AuditPage, er
 
 // AuditAt returns one shard's part of a page of the audit trail, plus one extra entry if there are more.
 func (d *Driver) AuditAt(ctx context.Context, at uint32, q wire.AuditQuery) ([]wire.AuditEntry, error) {
-	behind, refused := q.Behind()
+	behind, refused := q.After()
 	if refused != nil {
 		return nil, refused
 	}
 	var trail []*txn.AuditEntry
-	if err := d.lead(ctx, at, func(sh *shard.Shard) { trail = sh.State().Trail() }); err != nil {
+	if err := d.lead(ctx, at, func(sh *shard.Shard) { trail = sh.State().AuditTrail() }); err != nil {
 		return nil, err
 	}
 	var list []wire.AuditEntry
@@ -42,7 +42,7 @@ func (d *Driver) AuditAt(ctx context.Context, at uint32, q wire.AuditQuery) ([]w
 			At:      unixMs(e.AtMs),
 			Shard:   at,
 			Number:  e.Number,
-			Action:  e.Deed.String(),
+			Action:  e.Action.String(),
 			Subject: e.Subject,
 			Detail:  e.Detail,
 			By:      validText(e.By),

@@ -19,7 +19,7 @@ const (
 // withCaller attaches the caller's identity to an event, so that the shard can check ownership.
 func withCaller(ctx context.Context, token shard.Token, ev shard.Event) shard.Event {
 	if c := wire.CallerOf(ctx); c != (wire.Caller{}) {
-		return &shard.As{Token: token, Caller: shard.Caller(c), Request: ev}
+		return &shard.WithCaller{Token: token, Caller: shard.Caller(c), Request: ev}
 	}
 	return ev
 }

@@ -25,7 +25,7 @@ func TestIDsUseHomeShardTime(t *testing.T) {
 	ahead := []time.Duration{10 * time.Minute, -2 * time.Hour}
 	var refused [2]int
 	for range 40 {
-		_, err := s.driver.BeginWithNewID(t.Context(), wire.Beginning{}, func(_ context.Context, b wire.Beginning) (wire.Transaction, error) {
+		_, err := s.driver.BeginWithNewID(t.Context(), wire.BeginRequest{}, func(_ context.Context, b wire.BeginRequest) (wire.Transaction, error) {
 			made, err := txnid.Parse(b.ID)
 			if err != nil {
 				t.Fatal(err)
@@ -48,7 +48,7 @@ func TestIDsUseHomeShardTime(t *testing.T) {
 		t.Errorf("rejected ids per shard = %d, want one each", refused)
 	}
 	tries := 0
-	_, err := s.driver.BeginWithNewID(t.Context(), wire.Beginning{}, func(context.Context, wire.Beginning) (wire.Transaction, error) {
+	_, err := s.driver.BeginWithNewID(t.Context(), wire.BeginRequest{}, func(context.Context, wire.BeginRequest) (wire.Transaction, error) {
 		tries++
 		return wire.Transaction{}, reason.New(reason.OutcomeUnknown, "", "an earlier try of the request has no answer")
 	})

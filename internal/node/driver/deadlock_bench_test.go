@@ -60,7 +60,7 @@ func benchDeadlock(b *testing.B, shards uint32, members int) {
 		}
 		slices.Sort(ids) // by age
 		for _, id := range ids {
-			if _, err := n.Begin(b.Context(), wire.Beginning{ID: id}); err != nil {
+			if _, err := n.Begin(b.Context(), wire.BeginRequest{ID: id}); err != nil {
 				b.Fatal(err)
 			}
 		}

@@ -19,8 +19,8 @@ func declaring(template string) []byte {
 	return encodeDeclarations(wire.Declarations{Operations: map[string]wire.Declaration{"debit": d}, Actions: map[string]wire.Declaration{"book": d}})
 }
 
-func entryOf(v *txn.Service) *registered {
-	return &registered{service: v, declarations: func() *declarations { return compileDeclarations(v) }}
+func entryOf(v *txn.Service) *registryEntry {
+	return &registryEntry{service: v, declarations: func() *declarations { return compileDeclarations(v) }}
 }
 
 // The instance without a name has stopped, but its registration never expires. Only new work whose locks were derived
@@ -53,7 +53,7 @@ func TestLocksAreLimitedInBytes(t *testing.T) {
 	for i := range 20_000 {
 		needs = append(needs, lock.Need{Key: "bank/" + strconv.Itoa(i) + strings.Repeat("x", 1000), Mode: lock.X})
 	}
-	if _, err := foldNeeds(needs); err == nil || err.Code != reason.TooManyKeys {
+	if _, err := normalizeNeeds(needs); err == nil || err.Code != reason.TooManyKeys {
 		t.Errorf("20 MB of keys: %v", err)
 	}
 }

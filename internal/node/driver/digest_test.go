@@ -22,7 +22,7 @@ func TestRequestDigestsAreStableAcrossVersions(t *testing.T) {
 		"d8c518ba1fc3efd9e897d3bec6b9deb932da696d6a96ff056081e20999ee835c": submissionDigest(&wire.Submission{Operations: []wire.Operation{act}, Timeout: time.Hour}),
 		"6c0f3c81213636db6a6144eac26d75cc20b31802ad61e91a8a64502ec329b6fc": stepDigest(&step, sortedLocks),
 		"0a7ee185fb66e5008f3f9b2e408cbe30c8dbd841fdaab62fc7ad7e05c611acd0": actionDigest(&act),
-		"1a210cbd67bafcc2dd4db4291bee8410323be5861b00bdc8a2c185dac3f88ffd": beginningDigest(&wire.Beginning{Timeout: time.Minute, IdleTimeout: time.Second, RetryOf: "id"}),
+		"1a210cbd67bafcc2dd4db4291bee8410323be5861b00bdc8a2c185dac3f88ffd": beginDigest(&wire.BeginRequest{Timeout: time.Minute, IdleTimeout: time.Second, RetryOf: "id"}),
 		"b26d85d77e9f2cf7e6cd05be6a50349669800d35cbb84a1d674c8f3c0ad1ee43": submissionDigest(&wire.Submission{Operations: []wire.Operation{op, act}, IdempotencyKey: "k"}),
 	} {
 		if fmt.Sprintf("%x", got) != want {

@@ -45,7 +45,7 @@ func TestRetryGetsItsMarkWhateverHasChanged(t *testing.T) {
 
 func TestRetryWaitsWhileItsServiceIsDraining(t *testing.T) {
 	s, _ := startWithServices(t)
-	holder := s.begin(wire.Beginning{Timeout: time.Hour, IdleTimeout: time.Hour})
+	holder := s.begin(wire.BeginRequest{Timeout: time.Hour, IdleTimeout: time.Hour})
 	if _, err := s.driver.Enlist(t.Context(), holder.ID, wire.Step{Number: 1, Operations: []wire.StepOperation{{Operation: op("a", "k")}}}); err != nil {
 		t.Fatal(err)
 	}
@@ -71,7 +71,7 @@ func TestFailedJoinAbortsWhateverTheRegistrySays(t *testing.T) {
 				step := wire.Step{Key: key, Operations: []wire.StepOperation{{Own: true, Operation: wire.Operation{Service: service}}}}
 				return s.driver.Enlist(wire.WithCaller(t.Context(), wire.Caller{Name: "stock"}), id, step)
 			}
-			tx, err := s.driver.Begin(owner, wire.Beginning{Timeout: time.Hour, IdleTimeout: time.Hour})
+			tx, err := s.driver.Begin(owner, wire.BeginRequest{Timeout: time.Hour, IdleTimeout: time.Hour})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -296,7 +296,7 @@ func TestRebuiltRetryIsNotAnIDConflict(t *testing.T) {
 		other("another service", func(s *wire.Submission) { s.Operations = []wire.Operation{op("b", ""), op("a", "")} })
 		s.restart() // the digest is durable
 	}
-	if _, err := s.driver.Begin(t.Context(), wire.Beginning{ID: sub.ID}); code(err) != reason.IDConflict {
+	if _, err := s.driver.Begin(t.Context(), wire.BeginRequest{ID: sub.ID}); code(err) != reason.IDConflict {
 		t.Errorf("Begin with the same id: error = %v, want ID_CONFLICT", err)
 	}
 	if a.count("prepare") != 1 || b.count("prepare") != 1 {
@@ -656,7 +656,7 @@ func TestOversizedLockSetIsRejected(t *testing.T) {
 	}
 	_, err := s.driver.Submit(t.Context(), wire.Submission{Operations: []wire.Operation{o}})
 	wantCode(t, err, reason.TooManyKeys)
-	tx, err := s.driver.Begin(t.Context(), wire.Beginning{})
+	tx, err := s.driver.Begin(t.Context(), wire.BeginRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,23 +9,23 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// inFlight is implemented by an rm.Caller that knows how many of a shard's calls are in flight. The
+// inFlightCounter is implemented by an rm.Caller that knows how many of a shard's calls are in flight. The
 // shard's remaining calls are queued, waiting for a free slot.
-type inFlight interface {
+type inFlightCounter interface {
 	InFlight(service string, shard uint32) int
 }
 
 // addHealth adds a service's health to u. It must run on the shard's loop.
-func (d *Driver) addHealth(u *wire.Use, sh *shard.Shard, at uint32, service string) {
+func (d *Driver) addHealth(u *wire.ShardServiceStatus, sh *shard.Shard, at uint32, service string) {
 	h := sh.Health(service)
-	sent := h.Asked
-	if c, ok := d.caller.(inFlight); ok && sent > 0 {
+	sent := h.InFlight
+	if c, ok := d.caller.(inFlightCounter); ok && sent > 0 {
 		sent = min(sent, c.InFlight(service, at))
 	}
 	u.Failed = unixMs(h.FailedMs)
 	u.Health = wire.ServiceHealth{
-		Answered: unixMs(h.AnsweredMs), Failures: h.Failures, FailingSince: unixMs(h.FailingMs), LastError: h.LastError,
-		InFlight: sent, Waiting: h.Asked - sent + h.Paused, RetryAt: unixMs(h.RetryMs), Cause: causeOf(&h),
+		Responded: unixMs(h.RespondedMs), Failures: h.Failures, FailingSince: unixMs(h.FailingMs), LastError: h.LastError,
+		InFlight: sent, Waiting: h.InFlight - sent + h.InBackoff, RetryAt: unixMs(h.RetryMs), Cause: causeOf(&h),
 		InDoubt: h.InDoubt, InDoubtSince: unixMs(h.InDoubtMs), Stuck: h.Stuck,
 		FailingMessages: h.FailingMessages, MessagesFailingSince: unixMs(h.MessagesFailingMs), MessageError: h.MessageError,
 		QueuedMessages: h.QueuedMessages, OutboxPercent: h.OutboxPercent, LastCause: h.LastCause, MessageCause: h.MessageCause,
@@ -44,7 +44,7 @@ func (d *Driver) addHealth(u *wire.Use, sh *shard.Shard, at uint32, service stri
 		u.Health.Recent.PrepareError, u.Health.Recent.PrepareFailed = h.PrepareError, unixMs(h.PrepareFailedMs)
 		u.Health.Recent.PrepareCause = h.PrepareCause
 	}
-	u.Health.Outbox, _ = sh.State().MailAt(service)
+	u.Health.Outbox, _ = sh.State().OutboxSize(service)
 	u.Health.Cleanup = d.runners[at].heldCleanup(service)
 }
 
@@ -69,7 +69,7 @@ const maxIntermittentSilence = 30 * time.Second
 // A recent response is no such evidence, since a service that has just stopped has one too. The evidence is a response
 // between calls that got none, as when prepares crash and rollbacks succeed. The service then counts as down only once it
 // has been silent for twice as long as that went on. So the last responses of a stopping service cause little delay.
-func mergeHealth(s *wire.Service, parts []wire.Use) {
+func mergeHealth(s *wire.Service, parts []wire.ShardServiceStatus) {
 	s.Add(parts)
 	h := &s.Health
 	if h.Cause != failure.NoResponse {

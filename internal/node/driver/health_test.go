@@ -11,26 +11,26 @@ import (
 func TestServiceThatRespondsToOtherCallsIsNotDown(t *testing.T) {
 	at := func(second int) time.Time { return time.Unix(1000+int64(second), 0) }
 	// silent is a shard whose calls got no response between two times.
-	silent := func(heard, from, to int, intermittent time.Duration) wire.Use {
-		return wire.Use{Failed: at(to), Health: wire.ServiceHealth{
+	silent := func(heard, from, to int, intermittent time.Duration) wire.ShardServiceStatus {
+		return wire.ShardServiceStatus{Failed: at(to), Health: wire.ServiceHealth{
 			Failures: 2, FailingSince: at(from), Heard: at(heard), Cause: failure.NoResponse, Recent: wire.RecentCalls{Intermittent: intermittent},
 		}}
 	}
-	served := func(heard int, intermittent time.Duration) wire.Use {
-		return wire.Use{Health: wire.ServiceHealth{Answered: at(heard), Heard: at(heard), Recent: wire.RecentCalls{Intermittent: intermittent}}}
+	served := func(heard int, intermittent time.Duration) wire.ShardServiceStatus {
+		return wire.ShardServiceStatus{Health: wire.ServiceHealth{Responded: at(heard), Heard: at(heard), Recent: wire.RecentCalls{Intermittent: intermittent}}}
 	}
 	for name, c := range map[string]struct {
-		parts []wire.Use
+		parts []wire.ShardServiceStatus
 		down  bool
 	}{
-		"it has just stopped":                        {[]wire.Use{silent(9, 10, 11, 0), served(10, 0)}, true},
-		"it returned errors, and then stopped":       {[]wire.Use{silent(10, 0, 11, 0), served(-5, 0)}, true},
-		"it finished a call while it stopped":        {[]wire.Use{silent(9, 10, 14, 0), served(11, 0)}, true},
-		"prepares crash, and rollbacks succeed":      {[]wire.Use{silent(3, 20, 23, 3*time.Second)}, false},
-		"another shard has seen that":                {[]wire.Use{silent(0, 20, 23, 0), served(3, 3*time.Second)}, false},
-		"another shard's action works":               {[]wire.Use{silent(0, 1, 21, 0), served(20, 0)}, false},
-		"one action is dead, and one returns errors": {[]wire.Use{silent(20, 0, 21, 20*time.Second)}, false},
-		"it was intermittent, and then stopped":      {[]wire.Use{silent(0, 1, 31, time.Hour)}, true},
+		"it has just stopped":                        {[]wire.ShardServiceStatus{silent(9, 10, 11, 0), served(10, 0)}, true},
+		"it returned errors, and then stopped":       {[]wire.ShardServiceStatus{silent(10, 0, 11, 0), served(-5, 0)}, true},
+		"it finished a call while it stopped":        {[]wire.ShardServiceStatus{silent(9, 10, 14, 0), served(11, 0)}, true},
+		"prepares crash, and rollbacks succeed":      {[]wire.ShardServiceStatus{silent(3, 20, 23, 3*time.Second)}, false},
+		"another shard has seen that":                {[]wire.ShardServiceStatus{silent(0, 20, 23, 0), served(3, 3*time.Second)}, false},
+		"another shard's action works":               {[]wire.ShardServiceStatus{silent(0, 1, 21, 0), served(20, 0)}, false},
+		"one action is dead, and one returns errors": {[]wire.ShardServiceStatus{silent(20, 0, 21, 20*time.Second)}, false},
+		"it was intermittent, and then stopped":      {[]wire.ShardServiceStatus{silent(0, 1, 31, time.Hour)}, true},
 	} {
 		var s wire.Service
 		if mergeHealth(&s, c.parts); (s.Health.Cause == failure.NoResponse) != c.down || s.Health.Failures != 2 {

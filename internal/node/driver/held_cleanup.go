@@ -33,9 +33,9 @@ func keepsRecords(v *txn.Service) bool {
 	return v.OwnWatermark || v.Identity != "" && (v.Broker == "" || v.Exclusive)
 }
 
-// behind returns by how much time a service's clean-up lags. It compares the timestamp of forgotten, the id below which
+// cleanupLag returns by how much time a service's clean-up lags. It compares the timestamp of forgotten, the id below which
 // the service may delete its records, with the time up to which the shard has expired ids.
-func behind(st *txn.State, forgotten txnid.ID) time.Duration {
+func cleanupLag(st *txn.State, forgotten txnid.ID) time.Duration {
 	if forgotten.IsZero() || forgotten.UnixMs() > st.Watermark() {
 		return 0
 	}
@@ -53,7 +53,7 @@ func (r *runner) countGrowth(v *txn.Service, c *shard.Call, forgotten txnid.ID) 
 		*held = heldCleanups{term: c.Term, byService: map[string]*[recordKinds]growth{}}
 	}
 	kinds := held.byService[v.Name]
-	if behind(r.sh.State(), forgotten) == 0 || !keepsRecords(v) {
+	if cleanupLag(r.sh.State(), forgotten) == 0 || !keepsRecords(v) {
 		if kinds != nil {
 			kinds[recordsOf(c)] = growth{}
 		}
@@ -86,16 +86,16 @@ func (r *runner) heldCleanup(service string) (out wire.HeldCleanup) {
 		}
 		own := st.ForgottenActions(service)
 		if kind == ofBranches {
-			own = st.ForgottenAt(service)
+			own = st.ForgottenBelowAt(service)
 		}
-		holder := r.forgotten(e.service, kind, own)
-		lag := behind(st, holder.From)
+		holder := r.forgottenBelow(e.service, kind, own)
+		lag := cleanupLag(st, holder.From)
 		if lag == 0 || st.Get(holder.From) == nil { // holder comes from a cache, so its transaction may be gone by now
 			continue
 		}
 		perSecond := float64(g.records) / max(time.Since(g.since), minGrowthWindow).Seconds()
 		out.Add(wire.HeldCleanup{
-			Transaction: holder.From.String(), WaitsAt: holder.Service, Behind: lag,
+			Transaction: holder.From.String(), WaitsAt: holder.Service, Lag: lag,
 			Records: int(perSecond * lag.Seconds()), RecordsPerDay: int(perSecond * (24 * time.Hour).Seconds()),
 		})
 	}

@@ -125,7 +125,7 @@ func TestLateRetryGetsTheFirstOutcome(t *testing.T) {
 	wantCode(t, err, reason.NotOwner)
 	_, err = s.driver.Commit(shop, sub.ID, wire.WaitDefault)
 	wantCode(t, err, reason.NotInteractive)
-	_, err = s.driver.Begin(shop, wire.Beginning{ID: sub.ID})
+	_, err = s.driver.Begin(shop, wire.BeginRequest{ID: sub.ID})
 	wantCode(t, err, reason.IDConflict)
 
 	_, err = s.driver.Submit(shop, order(driver.NewIDAt(s.last.Add(-time.Second)).String(), 1, op("a", "k")))
@@ -137,7 +137,7 @@ func TestLateRetryGetsTheFirstOutcome(t *testing.T) {
 func TestLateInteractiveRequestsGetTheArchivedOutcome(t *testing.T) {
 	s := startArchiving(t, 1, true)
 	ctx, id := t.Context(), s.oldID()
-	_, err := s.driver.Begin(ctx, wire.Beginning{ID: id})
+	_, err := s.driver.Begin(ctx, wire.BeginRequest{ID: id})
 	if err == nil {
 		_, err = s.driver.Enlist(ctx, id, wire.Step{Number: 1, Operations: []wire.StepOperation{{Operation: op("a", "k")}}})
 	}
@@ -148,13 +148,13 @@ func TestLateInteractiveRequestsGetTheArchivedOutcome(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.awaitArchived(id)
-	if got, err := s.driver.Begin(ctx, wire.Beginning{ID: id}); err != nil || !got.Replayed || got.State != "committed" {
+	if got, err := s.driver.Begin(ctx, wire.BeginRequest{ID: id}); err != nil || !got.Replayed || got.State != "committed" {
 		t.Errorf("begin: %+v, %v", got, err)
 	}
 	if got, err := s.driver.Commit(ctx, id, wire.WaitDefault); err != nil || got.State != "committed" {
 		t.Errorf("commit: %+v, %v", got, err)
 	}
-	_, err = s.driver.Begin(ctx, wire.Beginning{ID: id, Check: &wire.Check{Service: "gone", Action: "check"}})
+	_, err = s.driver.Begin(ctx, wire.BeginRequest{ID: id, Check: &wire.Check{Service: "gone", Action: "check"}})
 	wantCode(t, err, reason.IDConflict)
 
 	neverBegun := s.oldID()

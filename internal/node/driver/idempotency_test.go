@@ -76,7 +76,7 @@ func TestConcurrentRequestsWithOneKeyCommitOnce(t *testing.T) {
 
 func TestOpenTransactionHoldsItsIdempotencyKey(t *testing.T) {
 	s, _ := startWithServices(t)
-	begin := wire.Beginning{IdempotencyKey: orderKey, Timeout: time.Hour, IdleTimeout: time.Hour}
+	begin := wire.BeginRequest{IdempotencyKey: orderKey, Timeout: time.Hour, IdleTimeout: time.Hour}
 	holder, err := s.driver.Begin(t.Context(), begin)
 	if err != nil {
 		t.Fatal(err)
@@ -93,7 +93,7 @@ func TestOpenTransactionHoldsItsIdempotencyKey(t *testing.T) {
 	})
 	_, err = s.driver.Submit(t.Context(), keyed("", orderKey))
 	wantCode(t, err, reason.IdempotencyKeyConflict)
-	if got, err := s.driver.Begin(t.Context(), wire.Beginning{ID: holder.ID, IdempotencyKey: orderKey}); err != nil || got.State != "active" {
+	if got, err := s.driver.Begin(t.Context(), wire.BeginRequest{ID: holder.ID, IdempotencyKey: orderKey}); err != nil || got.State != "active" {
 		t.Errorf("a retry with the holder's id: got %q, %v; want it to be active", got.State, err)
 	}
 
@@ -113,7 +113,7 @@ func TestArchivedTransactionHoldsItsIdempotencyKey(t *testing.T) {
 	s := startArchiving(t, 2, true)
 	shop := wire.WithCaller(t.Context(), wire.Caller{Name: "shop"})
 	expiredID, abortedID := s.oldIDFor(orderKey), s.oldIDFor(orderKey)
-	_, began := s.driver.Begin(shop, wire.Beginning{ID: abortedID, IdempotencyKey: orderKey})
+	_, began := s.driver.Begin(shop, wire.BeginRequest{ID: abortedID, IdempotencyKey: orderKey})
 	_, aborted := s.driver.Rollback(shop, abortedID)
 	s.awaitArchived(abortedID)
 	first := keyed(s.oldIDFor(orderKey), orderKey)
@@ -141,7 +141,7 @@ func TestArchivedTransactionHoldsItsIdempotencyKey(t *testing.T) {
 		wantCode(t, err, reason.IdempotencyKeyConflict)
 		_, _ = s.driver.DeleteService(t.Context(), "b") // fails the second time
 	}
-	if got, err := s.driver.Begin(shop, wire.Beginning{ID: abortedID, IdempotencyKey: orderKey}); err != nil || got.State != "aborted" {
+	if got, err := s.driver.Begin(shop, wire.BeginRequest{ID: abortedID, IdempotencyKey: orderKey}); err != nil || got.State != "aborted" {
 		t.Errorf("a retry of the aborted id: got %q, %v; want its own outcome", got.State, err)
 	}
 	for _, q := range []wire.SearchQuery{{IdempotencyKey: orderKey}, {LabelValue: orderKey}} {

@@ -21,8 +21,8 @@ import (
 // A shard validates an id's timestamp against its leader's clock and its log's time. This node's clock
 // may differ, so ids generated here are adjusted by the offset last learned from their home shard.
 
-// dates holds, per shard, how far the shard's time is ahead of this node's clock, in milliseconds.
-type dates []atomic.Int64
+// clockOffsets holds, per shard, how far the shard's time is ahead of this node's clock, in milliseconds.
+type clockOffsets []atomic.Int64
 
 // maxRedated limits the ids generated for one request. Several may be needed, because the home shard's
 // leader can change between attempts.
@@ -50,7 +50,7 @@ func (d *Driver) SubmitWithNewID(
 // idempotency key. Without a key, a retry gets the home shard of the transaction b.RetryOf. The retry inherits that
 // transaction's age for lock conflicts, and only that shard knows the age.
 func (d *Driver) BeginWithNewID(
-	ctx context.Context, b wire.Beginning, begin func(context.Context, wire.Beginning) (wire.Transaction, error),
+	ctx context.Context, b wire.BeginRequest, begin func(context.Context, wire.BeginRequest) (wire.Transaction, error),
 ) (wire.Transaction, error) {
 	home := NewID()
 	switch {
@@ -61,7 +61,7 @@ func (d *Driver) BeginWithNewID(
 		if err != nil {
 			return wire.Transaction{}, err
 		}
-		home = home.Beside(first)
+		home = home.WithHomeOf(first)
 	}
 	return d.withNewID(home, b.IdempotencyKey, func(id string) (wire.Transaction, error) {
 		b.ID = id
@@ -74,9 +74,9 @@ func (d *Driver) BeginWithNewID(
 // based on the shard's time in the rejection. (If an earlier attempt may have taken effect, the error is
 // OUTCOME_UNKNOWN instead, and the request is not repeated.)
 func (d *Driver) withNewID(id txnid.ID, idempotencyKey string, do func(id string) (wire.Transaction, error)) (wire.Transaction, error) {
-	ahead := &d.dates[id.Shard(d.cfg.Shards)]
+	ahead := &d.clockOffsets[id.Shard(d.cfg.Shards)]
 	for made := 1; ; made++ {
-		sent := id.Dated(uint64(max(0, int64(id.UnixMs())+ahead.Load()))).String()
+		sent := id.WithTimestamp(uint64(max(0, int64(id.UnixMs())+ahead.Load()))).String()
 		t, err := do(sent)
 		if unknown := wire.UnknownOutcomeOf(sent, err); unknown != nil {
 			adviseRetry(unknown, sent, idempotencyKey != "")
@@ -86,7 +86,7 @@ func (d *Driver) withNewID(id txnid.ID, idempotencyKey string, do func(id string
 		if !rejected || made == maxRedated {
 			return t, err
 		}
-		id = NewID().Beside(id)
+		id = NewID().WithHomeOf(id)
 		ahead.Store(shardMs - int64(id.UnixMs()))
 	}
 }

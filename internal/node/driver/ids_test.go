@@ -27,8 +27,8 @@ func TestUnknownOutcomeNamesTheGeneratedID(t *testing.T) {
 			return err
 		},
 		"begin": func(key string, failure error) error {
-			_, err := s.driver.BeginWithNewID(t.Context(), wire.Beginning{IdempotencyKey: key},
-				func(_ context.Context, sent wire.Beginning) (wire.Transaction, error) {
+			_, err := s.driver.BeginWithNewID(t.Context(), wire.BeginRequest{IdempotencyKey: key},
+				func(_ context.Context, sent wire.BeginRequest) (wire.Transaction, error) {
 					generated = sent.ID
 					return wire.Transaction{}, failure
 				})

@@ -13,8 +13,8 @@ import (
 )
 
 // said returns the summary that the event loop produces for a record.
-func said(t *txn.Txn) shard.Listed {
-	return shard.Listed{ID: t.ID, Txn: t, Status: t.Status, NeedsOperator: t.NeedsOperator(), Branches: t.Branches}
+func said(t *txn.Txn) shard.ListEntry {
+	return shard.ListEntry{ID: t.ID, Txn: t, Status: t.Status, NeedsOperator: t.NeedsOperator(), Branches: t.Branches}
 }
 
 func idOf(n int) txnid.ID { return txnid.New(uint64(1+n), [10]byte{}) }
@@ -32,14 +32,14 @@ func TestIndexMatchesFullScan(t *testing.T) {
 			case forgotten[id]: // permanently
 				continue
 			case v == nil:
-				v = &txn.Txn{ID: id, Status: txn.Active, Branches: []txn.Branch{{Service: services[random.IntN(3)], Fate: txn.FateOpen}}}
+				v = &txn.Txn{ID: id, Status: txn.Active, Branches: []txn.Branch{{Service: services[random.IntN(3)], Status: txn.BranchOpen}}}
 				all[id] = v
 			case !v.Status.Ended() && len(v.Branches) < 2 && random.IntN(2) == 0:
 				v.Branches = append(v.Branches, txn.Branch{Service: services[random.IntN(3)]})
 			case !v.Status.Ended():
 				v.Status = []txn.Status{txn.Active: txn.Preparing, txn.Preparing: txn.Committing + 2*txn.Status(random.IntN(2)), txn.Committing: txn.Committed, txn.Aborting: txn.Aborted}[v.Status]
 				if v.Status.Decided() && random.IntN(4) == 0 {
-					v.Branches[0].Fate = txn.FateHazardUnknown
+					v.Branches[0].Status = txn.BranchHazardUnknown
 				}
 			case v.NeedsOperator() && random.IntN(2) == 0:
 				resolved := *v
@@ -49,12 +49,12 @@ func TestIndexMatchesFullScan(t *testing.T) {
 			case random.IntN(2) == 0:
 				delete(all, id)
 				forgotten[id] = true
-				x.note([]shard.Listed{{ID: id}})
+				x.enqueue([]shard.ListEntry{{ID: id}})
 				continue
 			}
-			x.note([]shard.Listed{said(v)})
+			x.enqueue([]shard.ListEntry{said(v)})
 			if random.IntN(200) == 0 { // a snapshot was installed
-				var whole []shard.Listed
+				var whole []shard.ListEntry
 				for _, v := range all {
 					whole = append(whole, said(v))
 				}
@@ -121,15 +121,15 @@ func comparePage(t *testing.T, when string, random *rand.Rand, x *index, all map
 func comparisons(retained int) map[string]int {
 	n := 0
 	x := newIndex(func(a, b *txn.Txn) bool { n++; return older(a, b) })
-	news := make([]shard.Listed, retained)
-	for i := range news {
-		v := &txn.Txn{ID: idOf(i), Status: txn.Committed, Branches: []txn.Branch{{Service: "a", Fate: txn.FateDone}}}
+	changes := make([]shard.ListEntry, retained)
+	for i := range changes {
+		v := &txn.Txn{ID: idOf(i), Status: txn.Committed, Branches: []txn.Branch{{Service: "a", Status: txn.BranchDone}}}
 		if i == retained/2 {
-			v.Branches[0] = txn.Branch{Service: "rare", Fate: txn.FateHazardUnknown}
+			v.Branches[0] = txn.Branch{Service: "rare", Status: txn.BranchHazardUnknown}
 		}
-		news[i] = said(v)
+		changes[i] = said(v)
 	}
-	x.reset(news)
+	x.reset(changes)
 	cost := map[string]int{}
 	for name, page := range map[string]func() []*txn.Txn{
 		"all":    func() []*txn.Txn { return x.page("", []txn.Status{txn.Committed}, txnid.ID{}, 1, false) },
@@ -137,7 +137,7 @@ func comparisons(retained int) map[string]int {
 		"hazard": func() []*txn.Txn { return x.page("", []txn.Status{inHazard}, txnid.ID{}, 100, true) },
 		"rare":   func() []*txn.Txn { return x.page("rare", []txn.Status{txn.Committed}, txnid.ID{}, 100, false) },
 		"after one more": func() []*txn.Txn {
-			x.note([]shard.Listed{said(&txn.Txn{ID: idOf(retained), Status: txn.Committed})})
+			x.enqueue([]shard.ListEntry{said(&txn.Txn{ID: idOf(retained), Status: txn.Committed})})
 			return x.page("", []txn.Status{txn.Committed}, txnid.ID{}, 1, true)
 		},
 	} {

@@ -77,7 +77,7 @@ func listOp(service, op, key string, value int64, mode wire.LockMode, now bool) 
 }
 
 // begin returns a transaction that is older than all later ones.
-func (s *system) begin(b wire.Beginning) wire.Transaction {
+func (s *system) begin(b wire.BeginRequest) wire.Transaction {
 	s.t.Helper()
 	if b.ID == "" {
 		b.ID = driver.NewID().String()
@@ -111,12 +111,12 @@ func TestInteractiveRequestsAreIdempotentThroughCommit(t *testing.T) {
 	s := start(t, nil)
 	s.addLedger(t.TempDir(), "a")
 	s.addLedger(t.TempDir(), "b")
-	tx := s.begin(wire.Beginning{})
+	tx := s.begin(wire.BeginRequest{})
 	// A retried Begin returns the same transaction.
-	if again, err := s.driver.Begin(t.Context(), wire.Beginning{ID: tx.ID}); err != nil || !again.Replayed {
+	if again, err := s.driver.Begin(t.Context(), wire.BeginRequest{ID: tx.ID}); err != nil || !again.Replayed {
 		t.Errorf("begun again: %+v, %v", again, err)
 	}
-	if again, err := s.driver.Begin(t.Context(), wire.Beginning{ID: tx.ID, Timeout: time.Minute, IdleTimeout: time.Minute}); err != nil || !again.Replayed || again.Timeout != tx.Timeout {
+	if again, err := s.driver.Begin(t.Context(), wire.BeginRequest{ID: tx.ID, Timeout: time.Minute, IdleTimeout: time.Minute}); err != nil || !again.Replayed || again.Timeout != tx.Timeout {
 		t.Errorf("begun again with other timeouts: %+v, %v", again, err)
 	}
 	if other, err := s.driver.Submit(t.Context(), wire.Submission{ID: tx.ID, Operations: []wire.Operation{op("a", "k")}}); code(err) != reason.IDConflict || other.State != "active" {
@@ -162,7 +162,7 @@ func TestRepeatedStepIsRecognized(t *testing.T) {
 	turned := read
 	turned.Locks = []wire.DeclaredLock{read.Locks[1], read.Locks[0]}
 	for _, key := range []string{"", "a key"} {
-		tx := s.begin(wire.Beginning{})
+		tx := s.begin(wire.BeginRequest{})
 		take := func(op wire.StepOperation, locks ...wire.ServiceLock) (wire.Transaction, error) {
 			step := wire.Step{Number: 1, Operations: []wire.StepOperation{op}, Locks: locks}
 			if key != "" {
@@ -190,7 +190,7 @@ func TestRepeatedStepIsRecognized(t *testing.T) {
 func TestKeyedStepsRunOnceAndNeverCollide(t *testing.T) {
 	s := start(t, nil)
 	s.addLedger(t.TempDir(), "a")
-	tx := s.begin(wire.Beginning{})
+	tx := s.begin(wire.BeginRequest{})
 	step := func(key string, value int64) (wire.Transaction, error) {
 		return s.driver.Enlist(t.Context(), tx.ID, wire.Step{Key: key, Operations: []wire.StepOperation{
 			listOp("a", "append", "x", value, wire.Exclusive, true), listOp("a", "list", "x", 0, wire.Shared, true),
@@ -247,7 +247,7 @@ func TestInteractiveRejectsInvalidRequests(t *testing.T) {
 	s.addLedger(t.TempDir(), "a")
 	f := newFake(t, "f")
 	s.register(f, nil)
-	tx := s.begin(wire.Beginning{})
+	tx := s.begin(wire.BeginRequest{})
 	read := listOp("a", "list", "x", 0, wire.Shared, true)
 	for name, c := range map[string]struct {
 		id   string
@@ -295,7 +295,7 @@ func TestInteractiveRejectsInvalidRequests(t *testing.T) {
 		t.Errorf("commit of an aborted one: %+v, %v", r, err)
 	}
 	// An empty transaction commits without any call.
-	empty := s.begin(wire.Beginning{})
+	empty := s.begin(wire.BeginRequest{})
 	if r, err := s.driver.Commit(t.Context(), empty.ID, wire.WaitCompleted); err != nil || r.State != "committed" {
 		t.Errorf("commit of an empty transaction: %+v, %v", r, err)
 	}
@@ -306,9 +306,9 @@ func TestIdleTimeoutReleasesLocks(t *testing.T) {
 	s := start(t, nil)
 	s.addLedger(t.TempDir(), "a")
 	const idle, beat = 3 * time.Second, 100 * time.Millisecond
-	dead := s.begin(wire.Beginning{IdleTimeout: idle * 7 / 6})
+	dead := s.begin(wire.BeginRequest{IdleTimeout: idle * 7 / 6})
 	s.step(dead.ID, 1, listOp("a", "append", "x", 1, wire.Exclusive, true))
-	next := s.begin(wire.Beginning{IdleTimeout: idle}) // waits for the lock longer than its idle timeout
+	next := s.begin(wire.BeginRequest{IdleTimeout: idle}) // waits for the lock longer than its idle timeout
 	if r := s.step(next.ID, 1, listOp("a", "append", "x", 2, wire.Exclusive, true)); r.State != "active" {
 		t.Fatalf("the next: %+v", r)
 	}
@@ -327,7 +327,7 @@ func TestIdleTimeoutReleasesLocks(t *testing.T) {
 }
 
 func (s *system) beginTwo() (older, younger wire.Transaction) {
-	return s.begin(wire.Beginning{}), s.begin(wire.Beginning{})
+	return s.begin(wire.BeginRequest{}), s.begin(wire.BeginRequest{})
 }
 
 // In a deadlock the younger transaction is aborted, and its retry keeps its age.
@@ -355,7 +355,7 @@ func TestDeadlockAbortsTheYoungerTransaction(t *testing.T) {
 	if err != nil || len(found) != 1 || found[0].Victim != younger.ID || len(found[0].Cycle) != 2 || found[0].Restarted {
 		t.Errorf("deadlocks: %+v, %v", found, err)
 	}
-	retry := s.begin(wire.Beginning{RetryOf: younger.ID})
+	retry := s.begin(wire.BeginRequest{RetryOf: younger.ID})
 	if !retry.Age.Equal(r.Age) {
 		t.Errorf("age of the retry = %v, want the victim's %v", retry.Age, r.Age)
 	}
@@ -471,7 +471,7 @@ func TestUpdateLocksPreventUpgradeDeadlocks(t *testing.T) {
 func TestInteractiveTransactionResumesAfterRestart(t *testing.T) {
 	s := start(t, nil)
 	s.addLedger(t.TempDir(), "a")
-	tx := s.begin(wire.Beginning{})
+	tx := s.begin(wire.BeginRequest{})
 	op := listOp("a", "append", "x", 5, wire.Exclusive, true)
 	read := listOp("a", "list", "x", 0, wire.Exclusive, true)
 	s.step(tx.ID, 1, op, read)
@@ -495,7 +495,7 @@ func TestParticipantRestartAbortsInteractiveTransaction(t *testing.T) {
 	s := start(t, func(c *shard.Config) { c.PrepareBackoffUs = 1_000 })
 	dir := t.TempDir()
 	l := s.addLedger(dir, "a")
-	one, two := s.begin(wire.Beginning{}), s.begin(wire.Beginning{})
+	one, two := s.begin(wire.BeginRequest{}), s.begin(wire.BeginRequest{})
 	s.step(one.ID, 1, listOp("a", "append", "x", 1, wire.Exclusive, true))
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
@@ -526,7 +526,7 @@ func TestRollbackBeforeBeginPreventsTheTransaction(t *testing.T) {
 	if r, err := s.driver.Rollback(t.Context(), id); err != nil || r.State != "aborted" {
 		t.Fatalf("Rollback = %+v, %v; want aborted", r, err)
 	}
-	if r, err := s.driver.Begin(t.Context(), wire.Beginning{ID: id}); err != nil || r.State != "aborted" {
+	if r, err := s.driver.Begin(t.Context(), wire.BeginRequest{ID: id}); err != nil || r.State != "aborted" {
 		t.Errorf("begin: %+v, %v", r, err)
 	}
 	if r := s.step(id, 1, listOp("a", "append", "x", 1, wire.Exclusive, true)); r.State != "aborted" || r.Abort.Reason != reason.ClientRollback {
@@ -549,7 +549,7 @@ func TestCommitWithWaitNoneReturnsBeforeTheDecision(t *testing.T) {
 		return 200, `{"vote":"yes"}`
 	}
 	s.register(f, nil)
-	tx := s.begin(wire.Beginning{})
+	tx := s.begin(wire.BeginRequest{})
 	s.step(tx.ID, 1, wire.StepOperation{Operation: wire.Operation{Service: "f", Payload: []byte(`1`)}})
 	if r, err := s.driver.Commit(t.Context(), tx.ID, wire.WaitNone); err != nil || r.State != "preparing" {
 		t.Errorf("Commit = %+v, %v; want preparing", r, err)
@@ -576,7 +576,7 @@ func TestKeysAreLockedInTheirDeclaredModes(t *testing.T) {
 		{[]wire.DeclaredLock{{Key: wire.WholeService, Mode: wire.Shared}}, "a:S"},
 		{[]wire.DeclaredLock{{Key: wire.WholeService, Mode: wire.Update}, {Key: "k"}}, "a:UIX a/k:X"},
 	} {
-		tx := s.begin(wire.Beginning{})
+		tx := s.begin(wire.BeginRequest{})
 		op := listOp("a", "append", "k", 1, wire.Exclusive, false)
 		op.Locks = c.locks
 		if _, err := s.driver.Enlist(t.Context(), tx.ID, wire.Step{Number: 1, Operations: []wire.StepOperation{op}}); err != nil {
@@ -607,7 +607,7 @@ func TestRetryOfRejectsIneligibleTransactions(t *testing.T) {
 	s.register(f, nil)
 	work := wire.Operation{Service: "f", Payload: []byte(`1`)}
 	at := func(home uint32) string { return idAt(home) }
-	done := s.begin(wire.Beginning{ID: at(1)})
+	done := s.begin(wire.BeginRequest{ID: at(1)})
 	s.step(done.ID, 1, wire.StepOperation{Operation: work})
 	if r, err := s.driver.Commit(t.Context(), done.ID, wire.WaitCompleted); err != nil || r.State != "committed" {
 		t.Fatalf("Commit = %+v, %v; want committed", r, err)
@@ -616,17 +616,17 @@ func TestRetryOfRejectsIneligibleTransactions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	open := s.begin(wire.Beginning{ID: at(1)})
+	open := s.begin(wire.BeginRequest{ID: at(1)})
 	if _, err := s.driver.Rollback(t.Context(), open.ID); err != nil {
 		t.Fatal(err)
 	}
 	for name, c := range map[string]struct {
-		b    wire.Beginning
+		b    wire.BeginRequest
 		want reason.Code
 	}{
-		"a committed one":     {wire.Beginning{ID: at(1), RetryOf: done.ID}, reason.AlreadyCommitted},
-		"a submission":        {wire.Beginning{ID: at(1), RetryOf: whole.ID}, reason.NotInteractive},
-		"one of another home": {wire.Beginning{ID: at(2), RetryOf: open.ID}, reason.InvalidField},
+		"a committed one":     {wire.BeginRequest{ID: at(1), RetryOf: done.ID}, reason.AlreadyCommitted},
+		"a submission":        {wire.BeginRequest{ID: at(1), RetryOf: whole.ID}, reason.NotInteractive},
+		"one of another home": {wire.BeginRequest{ID: at(2), RetryOf: open.ID}, reason.InvalidField},
 	} {
 		if r, err := s.driver.Begin(t.Context(), c.b); code(err) != c.want {
 			t.Errorf("retry of %s: %+v, %v; want %s", name, r, err, c.want)
@@ -635,7 +635,7 @@ func TestRetryOfRejectsIneligibleTransactions(t *testing.T) {
 			t.Errorf("retry of %s has begun: %+v, %v", name, r, err)
 		}
 	}
-	retry := wire.Beginning{ID: at(1), RetryOf: open.ID}
+	retry := wire.BeginRequest{ID: at(1), RetryOf: open.ID}
 	first := s.begin(retry)
 	if !first.Age.Equal(open.Age) {
 		t.Errorf("age of the retry = %v, want the first attempt's %v", first.Age, open.Age)
@@ -658,7 +658,7 @@ func TestCommitIsRejectedWhileStepRuns(t *testing.T) {
 	}
 	s.register(f, func(spec *wire.ServiceSpec) { spec.ExecuteURL = f.srv.URL + "/execute" })
 	step := wire.Step{Number: 1, Operations: []wire.StepOperation{{Operation: wire.Operation{Service: "f", Payload: []byte(`1`)}, Now: true}}}
-	tx := s.begin(wire.Beginning{Timeout: time.Minute})
+	tx := s.begin(wire.BeginRequest{Timeout: time.Minute})
 	ctx, cancel := context.WithCancel(t.Context())
 	var asks sync.WaitGroup
 	asks.Go(func() { _, _ = s.driver.Enlist(ctx, tx.ID, step) })
@@ -672,7 +672,7 @@ func TestCommitIsRejectedWhileStepRuns(t *testing.T) {
 		t.Errorf("rollback while it executes: %+v, %v", r, err)
 	}
 	for timeout := 300 * time.Millisecond; ; timeout *= 2 {
-		tx := s.begin(wire.Beginning{Timeout: timeout})
+		tx := s.begin(wire.BeginRequest{Timeout: timeout})
 		_, _ = s.driver.Enlist(t.Context(), tx.ID, step)
 		r, err := s.driver.Transaction(t.Context(), tx.ID)
 		if f.count("execute "+tx.ID) < 2 && timeout < time.Minute {
@@ -698,7 +698,7 @@ func TestWaitersPerKeyAreLimited(t *testing.T) {
 			s.addLedger(t.TempDir(), "a")
 			there := txn.LockShard("a", "k", 1, shards)
 			begin := func(home uint32) string {
-				return s.begin(wire.Beginning{ID: driver.NewID().At(home, shards).String(), IdleTimeout: time.Minute}).ID
+				return s.begin(wire.BeginRequest{ID: driver.NewID().WithHome(home, shards).String(), IdleTimeout: time.Minute}).ID
 			}
 			lock := wire.Step{Number: 1, Locks: []wire.ServiceLock{{Service: "a", DeclaredLock: wire.DeclaredLock{Key: "k"}}}}
 			holder := begin(there)

@@ -34,7 +34,7 @@ func TestKeyOutcomeFollowsTheCallersAttempts(t *testing.T) {
 	wantKeyOutcome(shop, t, s.driver, wire.KeyNoRecord, "")
 	for range 2 {
 		id := s.oldIDFor(orderKey)
-		_, began := s.driver.Begin(shop, wire.Beginning{ID: id, IdempotencyKey: orderKey})
+		_, began := s.driver.Begin(shop, wire.BeginRequest{ID: id, IdempotencyKey: orderKey})
 		_, aborted := s.driver.Rollback(shop, id)
 		if err := errors.Join(began, aborted); err != nil {
 			t.Fatal(err)
@@ -56,7 +56,7 @@ func TestKeyOutcomeFollowsTheCallersAttempts(t *testing.T) {
 
 func TestKeyOutcomeWaitsForAnOpenTransaction(t *testing.T) {
 	s, _ := startWithServices(t)
-	holder, err := s.driver.Begin(t.Context(), wire.Beginning{IdempotencyKey: orderKey, Timeout: time.Hour, IdleTimeout: time.Hour})
+	holder, err := s.driver.Begin(t.Context(), wire.BeginRequest{IdempotencyKey: orderKey, Timeout: time.Hour, IdleTimeout: time.Hour})
 	if err != nil {
 		t.Fatal(err)
 	}

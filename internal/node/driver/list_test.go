@@ -19,7 +19,7 @@ func TestPagingReturnsEachTransactionOnce(t *testing.T) {
 	made := 0
 	more := func(n int) (ids []string) {
 		for range n {
-			id := driver.NewIDAt(begin.Add(time.Duration(made)*time.Millisecond)).At(uint32(made)%testShards, testShards).String()
+			id := driver.NewIDAt(begin.Add(time.Duration(made)*time.Millisecond)).WithHome(uint32(made)%testShards, testShards).String()
 			made++
 			if _, err := s.driver.Rollback(t.Context(), id); err != nil { // recorded as aborted
 				t.Fatal(err)
@@ -83,7 +83,7 @@ func TestListMatchesResponses(t *testing.T) {
 		}
 	}
 	s.tick()
-	open := s.begin(wire.Beginning{IdleTimeout: time.Minute})
+	open := s.begin(wire.BeginRequest{IdleTimeout: time.Minute})
 	for state, want := range map[wire.ListState]int{"": 21, "active": 1, "preparing": 0, "committed": 20} {
 		if page, err := s.driver.Transactions(t.Context(), wire.ListQuery{State: state}); err != nil || len(page.Transactions) != want {
 			t.Errorf("%q: %d, want %d; %v", state, len(page.Transactions), want, err)
@@ -103,7 +103,7 @@ func TestListMatchesResponses(t *testing.T) {
 func TestLockListingIsCompleteAcrossScanBatches(t *testing.T) {
 	s := start(t, nil)
 	s.addLedger(t.TempDir(), "a")
-	tx := s.begin(wire.Beginning{IdleTimeout: time.Minute})
+	tx := s.begin(wire.BeginRequest{IdleTimeout: time.Minute})
 	step := wire.Step{Number: 1}
 	for i := range 2500 {
 		step.Locks = append(step.Locks, wire.ServiceLock{Service: "a", DeclaredLock: wire.DeclaredLock{Key: fmt.Sprintf("k%04d", i)}})

@@ -18,7 +18,7 @@ import (
 // Metrics holds a node's Prometheus metrics. A nil *Metrics measures nothing.
 type Metrics struct {
 	transactions *prometheus.CounterVec // by outcome, reason
-	refused      *prometheus.CounterVec // by reason
+	rejected     *prometheus.CounterVec // by reason
 	overloads    *prometheus.CounterVec // by reason
 	lockWait     prometheus.Histogram
 	prepare      prometheus.Histogram // time from a transaction's begin to its decision
@@ -52,7 +52,7 @@ type Metrics struct {
 
 	committed, abortedVote, abortedOther prometheus.Counter // frequently used series of transactions, looked up only once
 
-	lately lately
+	recent recentEvents
 	driver atomic.Pointer[Driver]
 }
 
@@ -74,7 +74,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	}
 	m := &Metrics{
 		transactions: counter("transactions_total", "Transactions decided, by outcome and abort reason.", "outcome", "reason"),
-		refused:      counter("requests_refused_total", "Requests rejected by a shard, by reason.", "reason"),
+		rejected:     counter("requests_refused_total", "Requests rejected by a shard, by reason.", "reason"),
 		retries:      byService("call_retries_total", "Calls to participants that got no definite response and will be retried.", "phase"),
 		hazards:      byService("hazards_total", "Branches whose outcome differs from the decision.", "kind"),
 		delivered:    byService("posted_actions_total", "After-commit actions that have finished.", "outcome"),
@@ -91,7 +91,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		storeEntries: histogram("append_entries", "Entries per synced write to the log.", prometheus.ExponentialBuckets(1, 2, 8)),
 		snapshots:    histogram("snapshot_seconds", "Time to write a snapshot.", prometheus.ExponentialBuckets(0.001, 2, 16)),
 	}
-	m.lately.begun = time.Now()
+	m.recent.begun = time.Now()
 	m.overloads = counter("overload_refusals_total", "Requests that the API rejected because a limit was reached, by reason.", "reason")
 	m.blocked = counter("lock_waits_total", "Transactions that had to wait for a lock.").WithLabelValues()
 	m.stepWait = histogram("step_wait_seconds",
@@ -133,7 +133,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 func (m *Metrics) Appended(_ uint32, took time.Duration, entries, _ int) {
 	if m != nil {
 		m.appendTime.Observe(took.Seconds())
-		m.lately.writes.add(m.lately.now(), coarse(took))
+		m.recent.writes.add(m.recent.now(), roundUp(took))
 		m.storeEntries.Observe(float64(entries))
 	}
 }
@@ -172,7 +172,7 @@ func (m *Metrics) called(c *rm.Call, res *rm.Result, span *telemetry.Span) {
 func (m *Metrics) undeclared(service string) {
 	if m != nil {
 		m.noKeys.with(service).Inc()
-		m.lately.noKeys.add(m.lately.now(), service)
+		m.recent.noKeys.add(m.recent.now(), service)
 	}
 }
 
@@ -214,9 +214,9 @@ func (m *Metrics) observe(e *shard.Notice, span *telemetry.Span) {
 	case shard.NoticeProposed:
 		m.batch.Observe(float64(e.N))
 		m.batchBytes.Observe(float64(e.Bytes))
-	case shard.NoticeRefused:
-		m.refused.WithLabelValues(string(e.Reason)).Inc()
-		m.lately.noteOverload(e)
+	case shard.NoticeRejected:
+		m.rejected.WithLabelValues(string(e.Reason)).Inc()
+		m.recent.noteOverload(e)
 	case shard.NoticeRetry:
 		m.retries.with(e.Service, e.Phase.String()).Inc()
 	case shard.NoticeHazard:
@@ -249,8 +249,8 @@ func (m *Metrics) observe(e *shard.Notice, span *telemetry.Span) {
 	}
 }
 
-// scrapeWithin bounds how long a scrape waits for the shards.
-const scrapeWithin = 2 * time.Second
+// scrapeTimeout bounds how long a scrape waits for the shards.
+const scrapeTimeout = 2 * time.Second
 
 // stateCollector reads gauges from the shards at scrape time.
 type stateCollector struct{ m *Metrics }
@@ -268,8 +268,8 @@ var (
 		"Transactions in assent_hazards_open in which nothing contradicts the decision.", nil, nil)
 	descRestored = prometheus.NewDesc("assent_hazards_restored",
 		"Transactions in assent_hazards_open that were undecided in the backup that the cluster was restored from.", nil, nil)
-	descPaused = prometheus.NewDesc("assent_shards_held", "Shards that were restored with --hold and have not been released.", nil, nil)
-	descPosted = prometheus.NewDesc("assent_posted_actions",
+	descPaused      = prometheus.NewDesc("assent_shards_held", "Shards that were restored with --hold and have not been released.", nil, nil)
+	descOutboxTotal = prometheus.NewDesc("assent_posted_actions",
 		"After-commit actions that are pending, or whose transaction is undecided.", nil, nil)
 	descStuck = prometheus.NewDesc("assent_stuck_undos",
 		"Undos that have been failing for a minute and are still being retried, on the shards that this node leads.", nil, nil)
@@ -288,7 +288,7 @@ var (
 // Describe implements prometheus.Collector.
 func (*stateCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
-		descOpen, descDone, descDoubt, descAge, descHazards, descSettled, descRestored, descPaused, descPosted, descStuck,
+		descOpen, descDone, descDoubt, descAge, descHazards, descSettled, descRestored, descPaused, descOutboxTotal, descStuck,
 		descAppends, descBytes, descFsyncs, descLocks, descWaiters, descQueue, descLeading, descMembers, descW,
 	} {
 		ch <- d
@@ -301,9 +301,9 @@ func (c *stateCollector) Collect(ch chan<- prometheus.Metric) {
 	if n == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), scrapeWithin)
+	ctx, cancel := context.WithTimeout(context.Background(), scrapeTimeout)
 	defer cancel()
-	var open, done, doubt, hazards, settled, restored, paused, posted, stuck, locks, waiters, queue, leading int
+	var open, done, doubt, hazards, settled, restored, paused, inOutbox, stuck, locks, waiters, queue, leading int
 	var age, w float64
 	for _, r := range n.runners {
 		err := r.runAlways(ctx, func(sh *shard.Shard) {
@@ -316,7 +316,7 @@ func (c *stateCollector) Collect(ch chan<- prometheus.Metric) {
 			if st.Paused() {
 				paused++
 			}
-			posted += st.Mail()
+			inOutbox += st.TotalOutboxSize()
 			stuck += sh.StuckUndos()
 			locks += st.LockOwners()
 			waiters += st.LockWaiters()
@@ -366,7 +366,7 @@ func (c *stateCollector) Collect(ch chan<- prometheus.Metric) {
 	gauge(descSettled, float64(settled))
 	gauge(descRestored, float64(restored))
 	gauge(descPaused, float64(paused))
-	gauge(descPosted, float64(posted))
+	gauge(descOutboxTotal, float64(inOutbox))
 	gauge(descStuck, float64(stuck))
 	gauge(descLocks, float64(locks))
 	gauge(descWaiters, float64(waiters))
@@ -427,7 +427,7 @@ func (d *Driver) observe(idx uint32, e *shard.Notice, span *telemetry.Span) {
 		d.log.Debug("transaction yielded", "shard", idx, "transaction", e.ID.String(), "because", e.Text)
 	case shard.NoticeStaleEntry:
 		d.log.Info("ignored an entry from another term", "shard", idx)
-	case shard.NoticeBegan, shard.NoticeRefused, shard.NoticeBlocked, shard.NoticeGranted, shard.NoticeDecided,
+	case shard.NoticeBegan, shard.NoticeRejected, shard.NoticeBlocked, shard.NoticeGranted, shard.NoticeDecided,
 		shard.NoticeEnded, shard.NoticeProposed, shard.NoticeIgnored, shard.NoticeStep, shard.NoticeDelivered:
 	}
 }

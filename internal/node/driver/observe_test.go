@@ -55,7 +55,7 @@ func TestOperationWithoutKeysIsCountedAndLogged(t *testing.T) {
 	bare := listOp("a", "append", "x", 2, wire.Exclusive, false)
 	bare.Locks = nil
 	o.submit(wire.Submission{ID: id, Operations: []wire.Operation{declared.Operation, bare.Operation}})
-	tx := o.begin(wire.Beginning{})
+	tx := o.begin(wire.BeginRequest{})
 	o.step(tx.ID, 7, bare)
 	o.meters("after two operations", map[string]float64{"undeclared_key_operations_total": 2})
 	if hints := o.log.Lines("locks its whole service"); len(hints) != 1 || !strings.Contains(hints[0], "service=a") || !strings.Contains(hints[0], id) || !strings.Contains(hints[0], "operations[1]") {
@@ -85,8 +85,8 @@ func TestDeadlockAtAnotherShardIsReported(t *testing.T) {
 	o := startObserved(t, testShards)
 	o.addLedger(t.TempDir(), "a")
 	away := (txn.LockShard("a", "x", 1, testShards) + 1) % testShards
-	older := o.begin(wire.Beginning{ID: idAt(away)})
-	younger := o.begin(wire.Beginning{ID: idAt((away + 1) % testShards)})
+	older := o.begin(wire.BeginRequest{ID: idAt(away)})
+	younger := o.begin(wire.BeginRequest{ID: idAt((away + 1) % testShards)})
 	o.step(older.ID, 1, listOp("a", "append", "x", 1, wire.Exclusive, false))
 	o.step(younger.ID, 1, listOp("a", "append", "y", 2, wire.Exclusive, false))
 	var waits sync.WaitGroup
@@ -118,8 +118,8 @@ func TestWoundedTransactionsAreCountedAtAnyShard(t *testing.T) {
 		t.Run(fmt.Sprint(home), func(t *testing.T) {
 			o := startObserved(t, testShards)
 			o.addLedger(t.TempDir(), "a")
-			older := o.begin(wire.Beginning{ID: idAt(home)})
-			younger := o.begin(wire.Beginning{ID: idAt(home)})
+			older := o.begin(wire.BeginRequest{ID: idAt(home)})
+			younger := o.begin(wire.BeginRequest{ID: idAt(home)})
 			o.step(younger.ID, 1, listOp("a", "append", "x", 1, wire.Exclusive, true))
 			o.step(older.ID, 1, listOp("a", "append", "x", 2, wire.Exclusive, true))
 			o.meters("after the wound", map[string]float64{"wounds_total": 1, "needless_victims_total": 1, "deadlocks_total": 0})
@@ -138,8 +138,8 @@ func TestDeadlockAcrossTwoShardsIsCounted(t *testing.T) {
 	cycles := 0.0
 	for elders := range uint32(testShards) {
 		for youngers := range uint32(testShards) {
-			older := o.begin(wire.Beginning{ID: idAt(elders)})
-			younger := o.begin(wire.Beginning{ID: idAt(youngers)})
+			older := o.begin(wire.BeginRequest{ID: idAt(elders)})
+			younger := o.begin(wire.BeginRequest{ID: idAt(youngers)})
 			op := func(service string) wire.StepOperation {
 				return listOp(service, "append", "k", 1, wire.Exclusive, false)
 			}
@@ -201,7 +201,7 @@ func TestOneShotRequeuesInACrossShardDeadlock(t *testing.T) {
 	o := startObserved(t, testShards)
 	names := o.twoTables()
 	for home := range uint32(testShards) {
-		older := o.begin(wire.Beginning{})
+		older := o.begin(wire.BeginRequest{})
 		book := func(service string) wire.StepOperation {
 			return listOp(service, "append", "k", 1, wire.Exclusive, false)
 		}

@@ -111,7 +111,7 @@ func (d *Driver) addOperationsFiles(s *wire.Service) {
 // fileProblems returns two lists for wire.Vitals: the services with an instance that cannot use its operations file,
 // and the services whose instances have files with different statements.
 func (d *Driver) fileProblems() (unusable, different []wire.DisabledOperations) {
-	for _, service := range (verifying{d}).Services() {
+	for _, service := range (verifierHost{d}).Services() {
 		broken, versions := wire.DisabledOperations{Service: service.Name}, wire.DisabledOperations{Service: service.Name}
 		var digests []string
 		for _, instance := range service.EachInstance() {
@@ -141,7 +141,7 @@ func (d *Driver) fileProblems() (unusable, different []wire.DisabledOperations) 
 // is not in listed, the first instance that reports a failing operation is added.
 func (d *Driver) withFailingOperations(listed []wire.DisabledOperations) []wire.DisabledOperations {
 	all, known := slices.Clone(listed), countsByService(listed)
-	for _, service := range (verifying{d}).Services() {
+	for _, service := range (verifierHost{d}).Services() {
 		for _, instance := range service.EachInstance() {
 			name := cmp.Or(instance.Instance, wire.Nameless)
 			file := d.files.of(service.Generation, name)
@@ -158,7 +158,7 @@ func (d *Driver) withFailingOperations(listed []wire.DisabledOperations) []wire.
 
 // localCommitsOff returns the services with an instance that has disabled local commits, for wire.Vitals.
 func (d *Driver) localCommitsOff() (all []wire.DisabledOperations) {
-	for _, service := range (verifying{d}).Services() {
+	for _, service := range (verifierHost{d}).Services() {
 		off := wire.DisabledOperations{Service: service.Name}
 		for _, instance := range service.EachInstance() {
 			name := cmp.Or(instance.Instance, wire.Nameless)

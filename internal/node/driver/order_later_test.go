@@ -12,7 +12,7 @@ import (
 func TestOrderLaterNeedsAnOrderKeyAndItsLevel(t *testing.T) {
 	shop := &txn.Service{Name: "shop", Identity: "0123abcd", Actions: []txn.ServiceAction{{Name: "publish"}, {Name: localcommit.PostgreSQLCheck}}}
 	reg := &registry{}
-	reg.byName.Set(shop.Name, &registered{service: shop, offered: shop})
+	reg.byName.Set(shop.Name, &registryEntry{service: shop, offered: shop})
 	for _, test := range []struct {
 		level    uint32
 		orderKey string

@@ -50,7 +50,7 @@ func (d *Driver) CheckOrphan(ctx context.Context, q wire.OrphanQuery) (wire.Orph
 	if err != nil {
 		return wire.OrphanCheck{}, err
 	}
-	t, err := d.sweeping.Transaction(ctx, q.ID)
+	t, err := d.sweepHost.Transaction(ctx, q.ID)
 	state, err := sweep.StateOf(&t, err)
 	if err != nil {
 		return wire.OrphanCheck{}, err
@@ -83,7 +83,7 @@ func (d *Driver) verifyMark(ctx context.Context, id txnid.ID, t *wire.Transactio
 	if e := d.registry.Load().find(decider); e != nil && slices.Contains(skip, decider) {
 		err = errors.New(silentEarlier)
 	} else if e != nil {
-		states, err = d.readRecords(ctx, e.service, []lostcommits.Wanted{{ID: id, Branch: evidence.LocalCommit, Decided: t.Decided}})
+		states, err = d.readRecords(ctx, e.service, []lostcommits.RecordRef{{ID: id, Branch: evidence.LocalCommit, Decided: t.Decided}})
 	}
 	if err != nil {
 		return wire.OrphanCheck{

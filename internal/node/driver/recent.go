@@ -15,8 +15,8 @@ const (
 	maxRecentKeys = 1000 // distinct keys in each time slot; further keys are not counted
 )
 
-// recent counts events by key in a sliding window of length wire.Recent. Times are offsets from any fixed instant.
-type recent[K comparable] struct {
+// windowCounter counts events by key in a sliding window of length wire.RecentWindow. Times are offsets from any fixed instant.
+type windowCounter[K comparable] struct {
 	mu    sync.Mutex
 	slots [recentSlots]struct {
 		number int64
@@ -24,9 +24,9 @@ type recent[K comparable] struct {
 	}
 }
 
-func slotAt(now time.Duration) int64 { return int64(now / (wire.Recent / recentSlots)) }
+func slotAt(now time.Duration) int64 { return int64(now / (wire.RecentWindow / recentSlots)) }
 
-func (r *recent[K]) add(now time.Duration, key K) {
+func (r *windowCounter[K]) add(now time.Duration, key K) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	number := slotAt(now)
@@ -39,7 +39,7 @@ func (r *recent[K]) add(now time.Duration, key K) {
 	}
 }
 
-func (r *recent[K]) counts(now time.Duration) map[K]int {
+func (r *windowCounter[K]) counts(now time.Duration) map[K]int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	all := map[K]int{}
@@ -53,8 +53,8 @@ func (r *recent[K]) counts(now time.Duration) map[K]int {
 	return all
 }
 
-// coarse rounds d up by at most an eighth, to limit the number of distinct durations to count.
-func coarse(d time.Duration) time.Duration {
+// roundUp rounds d up by at most an eighth, to limit the number of distinct durations to count.
+func roundUp(d time.Duration) time.Duration {
 	return d | (1<<max(bits.Len64(uint64(d))-4, 0) - 1)
 }
 

@@ -8,22 +8,22 @@ import (
 )
 
 func TestRecentSamplesExpireAndAreBounded(t *testing.T) {
-	var r recent[time.Duration]
+	var r windowCounter[time.Duration]
 	for range 2 {
-		r.add(0, coarse(time.Second))
+		r.add(0, roundUp(time.Second))
 	}
 	for range 98 {
-		r.add(wire.Recent/2, coarse(time.Millisecond))
+		r.add(wire.RecentWindow/2, roundUp(time.Millisecond))
 	}
-	for now, want := range map[time.Duration]time.Duration{wire.Recent - 1: time.Second, wire.Recent: time.Millisecond, 2 * wire.Recent: 0} {
+	for now, want := range map[time.Duration]time.Duration{wire.RecentWindow - 1: time.Second, wire.RecentWindow: time.Millisecond, 2 * wire.RecentWindow: 0} {
 		if got, _ := percentile99(r.counts(now)); got < want || got > want+want/8 {
 			t.Errorf("at %v: %v, want %v", now, got, want)
 		}
 	}
 	for key := range time.Duration(2 * maxRecentKeys) {
-		r.add(2*wire.Recent, key)
+		r.add(2*wire.RecentWindow, key)
 	}
-	if _, n := percentile99(r.counts(2 * wire.Recent)); n != maxRecentKeys {
+	if _, n := percentile99(r.counts(2 * wire.RecentWindow)); n != maxRecentKeys {
 		t.Errorf("%d are counted", n)
 	}
 }

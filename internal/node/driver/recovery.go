@@ -30,7 +30,7 @@ func (d *Driver) Recovery(ctx context.Context, q wire.RecoveryQuery) (wire.Recov
 
 func (d *Driver) recoverySource() *recovery.Source {
 	source := &recovery.Source{
-		Sweep: d.SweepReport(), Transactions: verifying{d}.leaders().Transactions, Transaction: d.sweeping.Transaction,
+		Sweep: d.SweepReport(), Transactions: verifierHost{d}.leaders().Transactions, Transaction: d.sweepHost.Transaction,
 		ReadRecords: d.readRecords, ReadOperations: d.verifier.ReadOperations, Uncompared: d.verifier.Uncompared,
 	}
 	for _, e := range d.registry.Load().byName.Scan {
@@ -39,7 +39,7 @@ func (d *Driver) recoverySource() *recovery.Source {
 	return source
 }
 
-func (d *Driver) readRecords(ctx context.Context, service *txn.Service, wanted []lostcommits.Wanted) ([]evidence.State, error) {
+func (d *Driver) readRecords(ctx context.Context, service *txn.Service, wanted []lostcommits.RecordRef) ([]evidence.State, error) {
 	if d.Shard(0).Held {
 		return nil, errors.New(clusterPaused)
 	}
@@ -62,7 +62,7 @@ func (d *Driver) EndAuditedOrphan(ctx context.Context, q wire.AuditedOrphan) (bo
 	if err := d.auditRepair(ctx, id, rm.Printable(q.Detail, txn.MaxMessageBytes), q.Reason); err != nil {
 		return false, err
 	}
-	defer d.sweeping.soon(b.Service) // sweep again, so that the status stops reporting the orphan
+	defer d.sweepHost.requestSweep(b.Service) // sweep again, so that the status stops reporting the orphan
 	if _, err := d.EndOrphan(ctx, b); err != nil {
 		// Return only the error's general cause. The service's full error text may quote data that the caller must not see.
 		return false, reason.New(reason.OutcomeUnknown, "repeat the request; if a reservation's statements fail, use: assent txn repair",

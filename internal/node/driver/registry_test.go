@@ -42,7 +42,7 @@ func TestRequestWaitsForRegistry(t *testing.T) {
 			s, arrive := behind(t)
 			wait, stop := context.WithTimeout(t.Context(), 20*time.Second)
 			defer stop()
-			tx, err := s.driver.Begin(wait, wire.Beginning{})
+			tx, err := s.driver.Begin(wait, wire.BeginRequest{})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -128,7 +128,7 @@ func TestStaleRegistryDoesNotGrantLockTwice(t *testing.T) {
 		key += "k"
 	}
 	step := wire.Step{Number: 1, Locks: []wire.ServiceLock{{Service: "a", DeclaredLock: wire.DeclaredLock{Key: key}}}}
-	holder, late := s.begin(wire.Beginning{IdleTimeout: time.Minute}), s.begin(wire.Beginning{IdleTimeout: time.Minute})
+	holder, late := s.begin(wire.BeginRequest{IdleTimeout: time.Minute}), s.begin(wire.BeginRequest{IdleTimeout: time.Minute})
 	if _, err := s.driver.Enlist(t.Context(), holder.ID, step); err != nil {
 		t.Fatal(err)
 	}
@@ -179,7 +179,7 @@ func TestStaleRegistryCausesNoPermanentRejection(t *testing.T) {
 			})
 			keep := s.driver.KeepRegistry()
 			if c.drain { // an open transaction delays the removal, so the copy shows it draining
-				tx := s.begin(wire.Beginning{})
+				tx := s.begin(wire.BeginRequest{})
 				s.step(tx.ID, 1, wire.StepOperation{Operation: op("f", "other")})
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()
@@ -204,7 +204,7 @@ func TestStaleRegistryCausesNoPermanentRejection(t *testing.T) {
 				}
 			}
 			s.register(f, now) // acknowledged, so every later request must see it
-			tx := s.begin(wire.Beginning{})
+			tx := s.begin(wire.BeginRequest{})
 			arrive := keep()
 			var message sync.WaitGroup
 			message.Go(func() {

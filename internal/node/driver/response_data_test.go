@@ -73,7 +73,7 @@ func TestOnlyGetShowsUnfinishedPayloads(t *testing.T) {
 	})
 	delayed := shopAction("note", 3)
 	delayed.Delay = time.Hour
-	id := s.must(s.driver.Begin(ctx, wire.Beginning{IdleTimeout: time.Minute})).ID
+	id := s.must(s.driver.Begin(ctx, wire.BeginRequest{IdleTimeout: time.Minute})).ID
 	check := func(what string, got wire.Transaction, want string) {
 		t.Helper()
 		if payloadsOf(got) != want {
@@ -98,7 +98,7 @@ func TestOnlyGetShowsUnfinishedPayloads(t *testing.T) {
 func TestStepsOmitLargeEarlierResults(t *testing.T) {
 	s, ctx := start(t, nil), t.Context()
 	s.registerShop()
-	id := s.must(s.driver.Begin(ctx, wire.Beginning{IdleTimeout: time.Minute})).ID
+	id := s.must(s.driver.Begin(ctx, wire.BeginRequest{IdleTimeout: time.Minute})).ID
 	const large = 200 << 10
 	var last wire.Transaction
 	for i, size := range []int{10, large, large} {
@@ -146,10 +146,10 @@ func TestFailingMessagesAreListedAndRetried(t *testing.T) {
 		page, err := s.driver.Transactions(ctx, wire.ListQuery{State: "failing", Service: "shop"})
 		return err == nil && len(page.Transactions) == 1 && page.Transactions[0].ID == failing && !page.Transactions[0].Branches[0].FailingSince.IsZero()
 	})
-	if got, err := s.driver.RetryBranch(ctx, failing, "1"); err != nil || got.Asked != 1 || got.Answered != 0 || !strings.Contains(got.Error, "500") || got.Transaction.ID != failing {
+	if got, err := s.driver.RetryBranch(ctx, failing, "1"); err != nil || got.Called != 1 || got.Responded != 0 || !strings.Contains(got.Error, "500") || got.Transaction.ID != failing {
 		t.Errorf("a failing message: %+v, %v", got, err)
 	}
-	if got, err := s.driver.RetryBranch(ctx, waiting, "1"); err != nil || got.Asked != 0 {
+	if got, err := s.driver.RetryBranch(ctx, waiting, "1"); err != nil || got.Called != 0 {
 		t.Errorf("a delayed message: %+v, %v", got, err)
 	}
 	_, err := s.driver.RetryBranch(ctx, failing, "2")

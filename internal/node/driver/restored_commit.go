@@ -65,12 +65,12 @@ func (r *runner) originOf(c *shard.Call) commitOrigin {
 // restore had already ended the branch. It may wait for the service and the log, so it must not run on the shard's loop.
 func (d *Driver) excuseCleanedUp(service *txn.Service, origin commitOrigin, done *shard.CallDone) {
 	if origin == remindedCommit {
-		done.Answer = shard.Acknowledged
+		done.Response = shard.Acknowledged
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), sweepCallTimeout)
 	defer cancel()
-	states, err := d.readRecords(ctx, service, []lostcommits.Wanted{{ID: done.ID, Branch: done.Branch + 1}})
+	states, err := d.readRecords(ctx, service, []lostcommits.RecordRef{{ID: done.ID, Branch: done.Branch + 1}})
 	if err == nil && states[0] != evidence.CleanedUp {
 		return
 	}
@@ -80,8 +80,8 @@ func (d *Driver) excuseCleanedUp(service *txn.Service, origin commitOrigin, done
 	}
 	switch {
 	case err == nil:
-		done.Answer = shard.Acknowledged
+		done.Response = shard.Acknowledged
 	case done.Attempt < maxWatermarkReads:
-		done.Answer, done.Reason = shard.Indefinite, "the service does not know the branch, and its watermark could not be read"
+		done.Response, done.Reason = shard.Indefinite, "the service does not know the branch, and its watermark could not be read"
 	}
 }

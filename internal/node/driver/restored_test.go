@@ -21,7 +21,7 @@ func (s *system) restore() {
 	testkit.NoError(s.t, err)
 	snapshot := capture.Range(0, capture.Size())
 	cluster := s.log.ClusterID()
-	change := txn.Reincarnation{Incarnation: 2, ExpireMs: uint64(time.Now().Add(-time.Hour).UnixMilli())}
+	change := txn.RestoreOptions{Incarnation: 2, ExpireMs: uint64(time.Now().Add(-time.Hour).UnixMilli())}
 	_, err = hex.Decode(change.Cluster[:], []byte(cluster))
 	testkit.NoError(s.t, err)
 	s.close()
@@ -30,7 +30,7 @@ func (s *system) restore() {
 	testkit.NoError(s.t, err)
 	states, err := txn.PlanRestore([]*txn.State{st}, change)
 	testkit.NoError(s.t, err)
-	_, err = replog.Restore(s.dir, "n1", replog.Restoration{
+	_, err = replog.Restore(s.dir, "n1", replog.RestoreConfig{
 		Cluster: cluster, Incarnation: 2, Shards: 1, Term: 1 << 32, Logger: slog.New(slog.DiscardHandler),
 		Snapshot: func(uint32) (uint64, replog.Contents, error) {
 			return states[0].Applied(), states[0].Capture().Write, nil

@@ -19,7 +19,7 @@ var (
 		reason.IdleTimeout, reason.ExecuteRefused, reason.ExecuteConflict, reason.ExecutionLost,
 		reason.ActionRefused, reason.ActionFailed, reason.CheckRefused, reason.PreparedTooLong, reason.ActionResultUnusable,
 	}
-	refusalReasons = []reason.Code{
+	rejectionReasons = []reason.Code{
 		reason.Overloaded, reason.TooManyWaiters, reason.IDExpired, reason.IDFromFuture,
 		reason.IDConflict, reason.UnknownService, reason.ServiceDraining,
 		reason.IdentityMismatch, reason.TooManyServices, reason.StepPending, reason.StepConflict, reason.AlreadyDecided, reason.AlreadyCommitted,
@@ -33,8 +33,8 @@ func (m *Metrics) showAll(shards uint32) {
 	for _, why := range abortReasons {
 		m.transactions.WithLabelValues("aborted", string(why))
 	}
-	for _, why := range refusalReasons {
-		m.refused.WithLabelValues(string(why))
+	for _, why := range rejectionReasons {
+		m.rejected.WithLabelValues(string(why))
 	}
 	for _, why := range overloadReasons {
 		m.overloads.WithLabelValues(string(why))
@@ -62,11 +62,11 @@ func (m *Metrics) showService(name string) {
 	} {
 		m.retries.show(name, phase.String())
 	}
-	for _, fate := range []txn.Fate{txn.FateHazardUnknown, txn.FateHazardCommitted, txn.FateHazardRolledBack} {
-		m.hazards.show(name, fate.String())
+	for _, status := range []txn.BranchStatus{txn.BranchHazardUnknown, txn.BranchHazardCommitted, txn.BranchHazardRolledBack} {
+		m.hazards.show(name, status.String())
 	}
-	for _, fate := range []txn.Fate{txn.FateDone, txn.FateDropped} {
-		m.delivered.show(name, fate.String())
+	for _, status := range []txn.BranchStatus{txn.BranchDone, txn.BranchDropped} {
+		m.delivered.show(name, status.String())
 	}
 	m.stuck.show(name)
 	m.noKeys.show(name)

@@ -28,7 +28,7 @@ var (
 		"1 if the prepares of ten or more transactions have failed in the last minute, and none got a vote or met a lock conflict; else 0.")
 	descRateLimited = serviceDesc("rate_limited_ratio", "Share of the last minute's calls that got a 429; 0 if fewer than ten did.")
 
-	descOwed         = serviceDesc("waiting_branches", "Branches waiting for a response from the service.")
+	descAwaited      = serviceDesc("waiting_branches", "Branches waiting for a response from the service.")
 	descServiceDoubt = serviceDesc("in_doubt", "Branches whose decision the service has not acknowledged.")
 	descServiceAge   = serviceDesc("in_doubt_age_seconds",
 		"Age of the oldest decision that the service has not acknowledged; 0 if there is none.")
@@ -85,7 +85,7 @@ var (
 func (serviceCollector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- descCleanupFailing
 	for _, d := range []*prometheus.Desc{
-		descFailing, descOwed, descServiceDoubt, descServiceAge, descServiceStuck,
+		descFailing, descAwaited, descServiceDoubt, descServiceAge, descServiceStuck,
 		descOutbox, descOutboxUsed, descMessages, descMessagesAge, descChecksAge,
 		descInstanceAge, descPending, descBroker, descOrphans, descSweep, descDisabled, descUnsafe, descExposed, descIncidents,
 		descOverdue, descRowless, descStarved, descLost, descSplit,
@@ -104,7 +104,7 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 	if n == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), scrapeWithin)
+	ctx, cancel := context.WithTimeout(context.Background(), scrapeTimeout)
 	defer cancel()
 	services, err := n.servicesHere(ctx)
 	if err != nil {
@@ -132,7 +132,7 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 		starved[service] = 1
 	}
 	healthy := func(s wire.Service) bool {
-		if recent := &s.Health.Recent; s.Health.Cleanup.Behind > 0 || recent.PreparesFailing() || recent.RateLimitedShare() > 0 {
+		if recent := &s.Health.Recent; s.Health.Cleanup.Lag > 0 || recent.PreparesFailing() || recent.RateLimitedShare() > 0 {
 			return false
 		}
 		return s.Health.Failures+s.Health.InDoubt+s.Health.Outbox+s.Health.FailingChecks+swept.Counts[s.Name]+disabled[s.Name] == 0 &&
@@ -165,7 +165,7 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 		g.blocking = silent+refusing > 0 && h.InFlight+h.Waiting > 0
 		gauge(descFailing, silent, "silent")
 		gauge(descFailing, refusing, "refusing")
-		gauge(descOwed, float64(h.InFlight+h.Waiting))
+		gauge(descAwaited, float64(h.InFlight+h.Waiting))
 		gauge(descServiceDoubt, float64(h.InDoubt))
 		gauge(descServiceAge, secondsSince(h.InDoubtSince))
 		gauge(descServiceStuck, float64(h.Stuck))
@@ -175,7 +175,7 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 		gauge(descMessagesAge, secondsSince(h.MessagesFailingSince))
 		gauge(descChecksAge, secondsSince(h.ChecksFailingSince))
 		gauge(descInstanceAge, secondsSince(n.instanceFailingSince(s.Name)))
-		gauge(descCleanupAge, h.Cleanup.Behind.Seconds())
+		gauge(descCleanupAge, h.Cleanup.Lag.Seconds())
 		gauge(descCleanupRecords, float64(h.Cleanup.Records))
 		preparesFailing := 0.0
 		if h.Recent.PreparesFailing() {
@@ -216,7 +216,7 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 // servicesHere returns every service's name and health, as seen by the shards that this node leads.
 func (d *Driver) servicesHere(ctx context.Context) ([]wire.Service, error) {
 	names, known := d.registry.Load().byName.KeyValues()
-	parts := make([][]wire.Use, len(names))
+	parts := make([][]wire.ShardServiceStatus, len(names))
 	for at := range d.cfg.Shards {
 		uses, err := d.OpenAt(ctx, at, names)
 		if err != nil && asReason(err).Code != reason.NotLeader {

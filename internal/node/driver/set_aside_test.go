@@ -25,7 +25,7 @@ func startAtOldLevel(t *testing.T) *system {
 	s.tune = func(c *shard.Config) { c.HashCheckIntervalUs, c.HashCheckEntries = 1_000, 1 }
 	s.open()
 	t.Cleanup(s.close)
-	s.driver.AllKnow(oldLevel)
+	s.driver.SetMinMemberLevel(oldLevel)
 	for at := range s.shards {
 		testkit.Await(s.t, "the state is hashed", func() bool { return len(s.driver.Comparison(at).Hashes) > 0 })
 	}

@@ -23,9 +23,9 @@ const (
 // outcomeName returns the API's name for the outcome of a branch that did or did not take effect.
 func outcomeName(b *txn.Branch, effect bool) string {
 	switch {
-	case b.Act != nil && effect:
+	case b.Action != nil && effect:
 		return outcomeDone
-	case b.Act != nil:
+	case b.Action != nil:
 		return outcomeUndone
 	case effect:
 		return outcomeCommitted
@@ -43,7 +43,7 @@ func (d *Driver) fitsBranch(ctx context.Context, id txnid.ID, number uint64, s *
 		if t == nil || number > uint64(len(t.Branches)) || int(number-1) == t.LocalCheck() {
 			return
 		}
-		if b := &t.Branches[number-1]; (b.Act != nil) != s.OfAction() {
+		if b := &t.Branches[number-1]; (b.Action != nil) != s.OfAction() {
 			refused = reason.New(reason.InvalidField, "use "+outcomeName(b, true)+" or "+outcomeName(b, false),
 				"outcome %q does not apply to branch %d at service %q: "+
 					"actions are done or undone, prepared branches committed or rolled back", s.Outcome, number, b.Service).About("outcome")
@@ -138,7 +138,7 @@ func AddReleases(t *wire.Transaction, held []string) {
 // participant has contradicted the operator.
 func addSettlement(out *wire.Branch, t *txn.Txn, b *txn.Branch) {
 	out.Settlement = &wire.Settlement{Outcome: outcomeName(b, b.Settled.Committed), Reason: b.Settled.Reason, At: unixMs(b.Settled.AtMs)}
-	if b.Settled.Denied && !b.Fate.Hazard() {
+	if b.Settled.Contradicted && !b.Status.Hazard() {
 		out.Hazard = outcomeName(b, t.Abort == nil)
 	}
 }

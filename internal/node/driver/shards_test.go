@@ -22,7 +22,7 @@ import (
 const testShards = 3
 
 // idAt makes an id with its home at a shard.
-func idAt(shard uint32) string { return driver.NewID().At(shard, testShards).String() }
+func idAt(shard uint32) string { return driver.NewID().WithHome(shard, testShards).String() }
 
 // idle waits until nothing is open or locked at any shard.
 func (s *system) idle() {
@@ -68,7 +68,7 @@ func TestCrossShardTransactionsSurviveRestart(t *testing.T) {
 	s.idle()
 
 	// An open transaction keeps its locks across a restart.
-	open := s.begin(wire.Beginning{ID: idAt(0), IdleTimeout: time.Minute})
+	open := s.begin(wire.BeginRequest{ID: idAt(0), IdleTimeout: time.Minute})
 	locks := []wire.ServiceLock{}
 	for _, name := range names {
 		locks = append(locks, wire.ServiceLock{Service: name, DeclaredLock: wire.DeclaredLock{Key: "k"}})
@@ -93,7 +93,7 @@ func TestCrossShardTransactionsSurviveRestart(t *testing.T) {
 	}
 
 	// A younger transaction waits at another shard, and its status names the lock.
-	waits := s.begin(wire.Beginning{ID: idAt(1), IdleTimeout: time.Minute})
+	waits := s.begin(wire.BeginRequest{ID: idAt(1), IdleTimeout: time.Minute})
 	ctx, cancel := context.WithCancel(t.Context())
 	all.Go(func() {
 		_, _ = s.driver.Enlist(ctx, waits.ID, wire.Step{Number: 1, Locks: locks[1:2]}) // canceled below
@@ -122,8 +122,8 @@ func TestOlderTransactionWoundsAHolderAtAnotherShard(t *testing.T) {
 	s := startShards(t, testShards, nil)
 	s.addLedger(t.TempDir(), "a")
 	away := (txn.LockShard("a", "x", 1, testShards) + 1) % testShards
-	older := s.begin(wire.Beginning{ID: idAt(away)})
-	younger := s.begin(wire.Beginning{ID: idAt(away)})
+	older := s.begin(wire.BeginRequest{ID: idAt(away)})
+	younger := s.begin(wire.BeginRequest{ID: idAt(away)})
 	s.step(younger.ID, 1, listOp("a", "append", "x", 1, wire.Exclusive, true))
 	if r := s.step(older.ID, 1, listOp("a", "append", "x", 2, wire.Exclusive, true)); r.State != "active" {
 		t.Fatalf("the older: %+v", r)
@@ -132,7 +132,7 @@ func TestOlderTransactionWoundsAHolderAtAnotherShard(t *testing.T) {
 	if err != nil || r.Abort == nil || r.Abort.Reason != reason.Wounded || r.Abort.Service != "a" || !strings.Contains(r.Abort.Message, older.ID) {
 		t.Errorf("the younger: %+v, %v", r.Abort, err)
 	}
-	retry, err := s.driver.Begin(t.Context(), wire.Beginning{RetryOf: younger.ID}) // its id gets the first attempt's home shard
+	retry, err := s.driver.Begin(t.Context(), wire.BeginRequest{RetryOf: younger.ID}) // its id gets the first attempt's home shard
 	if err != nil || !retry.Age.Equal(younger.Age) {
 		t.Errorf("age of the retry = %v, want the first attempt's %v: %v", retry.Age, younger.Age, err)
 	}
@@ -156,7 +156,7 @@ func TestServiceWideLockConflictsWithEveryPartition(t *testing.T) {
 	if v, err := s.driver.PutService(t.Context(), spec); err != nil || v.LockPartitions != 64 {
 		t.Fatalf("PutService = %+v, %v; want 64 partitions", v, err)
 	}
-	holder := s.begin(wire.Beginning{})
+	holder := s.begin(wire.BeginRequest{})
 	var locks []wire.ServiceLock
 	for i := range 12 {
 		locks = append(locks, wire.ServiceLock{Service: "wide", DeclaredLock: wire.DeclaredLock{Key: fmt.Sprintf("k%d/deep", i)}})
@@ -174,7 +174,7 @@ func TestServiceWideLockConflictsWithEveryPartition(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	whole := s.begin(wire.Beginning{})
+	whole := s.begin(wire.BeginRequest{})
 	if r, err := s.driver.Submit(ctx, wire.Submission{ID: idAt(0), Timeout: 200 * time.Millisecond, Operations: []wire.Operation{{Service: "wide", Payload: []byte("1")}}}); err != nil || r.Abort == nil || r.Abort.Reason != reason.LockTimeout {
 		t.Errorf("service-wide lock while keys are held: %+v, %v; want a lock timeout", r, err)
 	}
@@ -198,8 +198,8 @@ func TestRemovalWaitsForLocks(t *testing.T) {
 			t.Run(fmt.Sprintf("%d of %d", home, shards), func(t *testing.T) {
 				s := startShards(t, shards, nil)
 				s.addLedger(t.TempDir(), "wide")
-				id := txnid.New(uint64(time.Now().UnixMilli()), [10]byte{1, 2, 3}).At(home, shards).String()
-				holder := s.begin(wire.Beginning{ID: id, IdleTimeout: time.Minute})
+				id := txnid.New(uint64(time.Now().UnixMilli()), [10]byte{1, 2, 3}).WithHome(home, shards).String()
+				holder := s.begin(wire.BeginRequest{ID: id, IdleTimeout: time.Minute})
 				lock := []wire.ServiceLock{{Service: "wide", DeclaredLock: wire.DeclaredLock{Key: "k"}}}
 				if _, err := s.driver.Enlist(t.Context(), holder.ID, wire.Step{Number: 1, Locks: lock}); err != nil {
 					t.Fatal(err)
@@ -229,7 +229,7 @@ func TestLockPagesResumeAfterThePreviousRow(t *testing.T) {
 	if _, err := s.driver.PutService(t.Context(), spec); err != nil {
 		t.Fatal(err)
 	}
-	tx := s.begin(wire.Beginning{IdleTimeout: time.Minute})
+	tx := s.begin(wire.BeginRequest{IdleTimeout: time.Minute})
 	shared := func(service, key string) wire.ServiceLock {
 		return wire.ServiceLock{Service: service, DeclaredLock: wire.DeclaredLock{Key: key, Mode: wire.Shared}}
 	}
@@ -272,7 +272,7 @@ func TestLockQueryIncludesAncestors(t *testing.T) {
 		steps := func(key string) wire.Step {
 			return wire.Step{Number: 1, Locks: []wire.ServiceLock{{Service: "a", DeclaredLock: wire.DeclaredLock{Key: key}}}}
 		}
-		holder, other := s.begin(wire.Beginning{IdleTimeout: time.Minute}), s.begin(wire.Beginning{IdleTimeout: time.Minute})
+		holder, other := s.begin(wire.BeginRequest{IdleTimeout: time.Minute}), s.begin(wire.BeginRequest{IdleTimeout: time.Minute})
 		for id, key := range map[string]string{holder.ID: "d", other.ID: "e/1"} {
 			if _, err := s.driver.Enlist(t.Context(), id, steps(key)); err != nil {
 				t.Fatal(err)
@@ -289,7 +289,7 @@ func TestLockQueryIncludesAncestors(t *testing.T) {
 			}
 		}
 		before := time.Now().Truncate(time.Millisecond)
-		waiter := s.begin(wire.Beginning{IdleTimeout: time.Minute})
+		waiter := s.begin(wire.BeginRequest{IdleTimeout: time.Minute})
 		var done sync.WaitGroup
 		done.Go(func() { _, _ = s.driver.Enlist(t.Context(), waiter.ID, steps("d/1")) })
 		testkit.Await(s.t, "the waiter is listed with its start time", func() bool {

@@ -103,7 +103,7 @@ func TestRetryIsNotRejectedWhileItsRecordIsInFlight(t *testing.T) {
 	s, log := startSlow(t, 2, 1)
 	f := newFake(t, "f")
 	s.register(f, nil)
-	sub := wire.Submission{ID: driver.NewID().At(1, 2).String(), Operations: []wire.Operation{op("f", "k")}}
+	sub := wire.Submission{ID: driver.NewID().WithHome(1, 2).String(), Operations: []wire.Operation{op("f", "k")}}
 	log.gate.Lock()
 	_, first := s.driver.Submit(short(t, 50), sub)
 	wantCode(t, first, reason.OutcomeUnknown)
@@ -122,7 +122,7 @@ func TestStepRetryIsNotRejectedWhileItsRecordIsInFlight(t *testing.T) {
 	s, log := startSlow(t, 2, 1)
 	f := newFake(t, "f")
 	s.register(f, nil)
-	tx := s.begin(wire.Beginning{ID: driver.NewID().At(1, 2).String()})
+	tx := s.begin(wire.BeginRequest{ID: driver.NewID().WithHome(1, 2).String()})
 	step := wire.Step{Number: 1, Operations: []wire.StepOperation{{Operation: op("f", "k")}}}
 	log.gate.Lock()
 	_, first := s.driver.Enlist(short(t, 50), tx.ID, step)

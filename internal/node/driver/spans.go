@@ -42,7 +42,7 @@ func (r *runner) traceNotice(e *shard.Notice) *telemetry.Span {
 		r.traceRecord(span, t)
 	case e.Kind == shard.NoticeStep: // sent now, because the transaction's record does not keep the times of steps
 		now := time.Now()
-		span.Child(fmt.Sprint("step ", e.N)).Send(telemetry.Facts{
+		span.Child(fmt.Sprint("step ", e.N)).Send(telemetry.SpanData{
 			Name: "assent step locks", From: now.Add(-time.Duration(e.DurUs) * time.Microsecond), To: now,
 		})
 	}
@@ -53,7 +53,7 @@ func (r *runner) traceNotice(e *shard.Notice) *telemetry.Span {
 // it also covers phases that ran under earlier leaders.
 func (r *runner) traceRecord(span *telemetry.Span, t *txn.Txn) {
 	phase := func(name string, fromMs, toMs uint64) {
-		span.Child(name).Send(telemetry.Facts{Name: name, From: unixMs(fromMs), To: unixMs(toMs)})
+		span.Child(name).Send(telemetry.SpanData{Name: name, From: unixMs(fromMs), To: unixMs(toMs)})
 	}
 	if waitedUntil := cmp.Or(t.GrantedMs, t.DecidedMs); !t.Interactive && waitedUntil > t.BeganMs {
 		phase("assent lock wait", t.BeganMs, waitedUntil)
@@ -66,7 +66,7 @@ func (r *runner) traceRecord(span *telemetry.Span, t *txn.Txn) {
 	}
 	phase("assent finish", t.DecidedMs, t.EndedMs)
 
-	f := telemetry.Facts{
+	f := telemetry.SpanData{
 		Name: "assent transaction",
 		Kind: otel.SpanKindServer,
 		From: unixMs(t.BeganMs),
@@ -104,19 +104,19 @@ func (r *runner) traceCall(c *rm.Call) *tracedCall {
 	}
 	spanOf, now := whole.Child, time.Now()
 	if t := r.sh.State().Get(c.Txn); t != nil && t.Status.Decided() && now.Sub(unixMs(t.DecidedMs)) > lateCall {
-		spanOf = whole.Sequel
+		spanOf = whole.LinkedRoot
 	}
 	span := spanOf(fmt.Sprintf("%s %d %d %d", c.Phase, c.Branch, c.Term, c.Attempt))
 	c.TraceParent = span.Context()
 	return &tracedCall{span: span, from: now}
 }
 
-// answered sends the call's span and returns it.
-func (t *tracedCall) answered(c *rm.Call, res *rm.Result) *telemetry.Span {
+// finish sends the call's span and returns it.
+func (t *tracedCall) finish(c *rm.Call, res *rm.Result) *telemetry.Span {
 	if t == nil {
 		return nil
 	}
-	f := telemetry.Facts{
+	f := telemetry.SpanData{
 		Name: "assent " + c.Phase.String(),
 		Kind: otel.SpanKindClient,
 		From: t.from,

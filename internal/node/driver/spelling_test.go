@@ -48,7 +48,7 @@ func TestTrailingWhitespaceLocksTheSameKey(t *testing.T) {
 	s := start(t, nil)
 	f := newFake(t, "f")
 	s.register(f, nil)
-	open := s.begin(wire.Beginning{})
+	open := s.begin(wire.BeginRequest{})
 	if _, err := s.driver.Enlist(t.Context(), open.ID, wire.Step{Number: 1, Locks: []wire.ServiceLock{{Service: "f", DeclaredLock: wire.DeclaredLock{Key: "accounts/1 "}}}}); err != nil {
 		t.Fatal(err)
 	}

@@ -44,7 +44,7 @@ func TestTimeoutDoesNotSkipTheLookupOfARetriedID(t *testing.T) {
 	s.register(newFake(t, "f"), nil)
 	sub := wire.Submission{ID: driver.NewID().String(), Operations: []wire.Operation{op("f", "k")}, Wait: wire.WaitCompleted}
 	s.submit(sub)
-	open := s.begin(wire.Beginning{})
+	open := s.begin(wire.BeginRequest{})
 	step := wire.Step{Number: 1, Operations: []wire.StepOperation{{Operation: op("f", "k")}}}
 	if _, err := s.driver.Enlist(t.Context(), open.ID, step); err != nil {
 		t.Fatal(err)
@@ -63,7 +63,7 @@ func TestTimeoutDoesNotSkipTheLookupOfARetriedID(t *testing.T) {
 // rejection, even if the log is too slow to confirm the holder's state.
 func TestTimeoutDoesNotSkipTheHolderOfAKey(t *testing.T) {
 	s, log := startSlow(t, 1, 0)
-	if _, err := s.driver.Begin(t.Context(), wire.Beginning{IdempotencyKey: orderKey, Timeout: time.Hour, IdleTimeout: time.Hour}); err != nil {
+	if _, err := s.driver.Begin(t.Context(), wire.BeginRequest{IdempotencyKey: orderKey, Timeout: time.Hour, IdleTimeout: time.Hour}); err != nil {
 		t.Fatal(err)
 	}
 	log.gate.Lock()
@@ -87,7 +87,7 @@ func (s *system) waitForHolder(t *testing.T) (holder string, result <-chan error
 	t.Helper()
 	s.register(newFake(t, "a"), nil)
 	s.register(newFake(t, "b"), nil)
-	s.step(s.begin(wire.Beginning{Timeout: time.Hour, IdleTimeout: time.Hour}).ID, 1, wire.StepOperation{Operation: op("a", "k")})
+	s.step(s.begin(wire.BeginRequest{Timeout: time.Hour, IdleTimeout: time.Hour}).ID, 1, wire.StepOperation{Operation: op("a", "k")})
 	first, retry := keyed("", orderKey), keyed("", orderKey)
 	first.Wait, retry.Refusal = wire.WaitNone, reason.New(reason.TooManyOperations, "", "over a limit that was lowered")
 	holder = s.submit(first).ID

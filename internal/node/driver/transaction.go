@@ -69,7 +69,7 @@ func (d *Driver) sendRollback(ctx context.Context, id txnid.ID, cause string) (w
 	return d.orArchived(ctx, id, withData(rep.View, false), rep.Err, archivedRollback)
 }
 
-var postedWork = map[string]shard.PostedWork{"run": shard.RunPosted, "drop": shard.DropPosted}
+var afterCommitChoices = map[string]shard.AfterCommitChoice{"run": shard.RunAfterCommit, "drop": shard.DropAfterCommit}
 
 // Resolve closes a hazard with an operator's note.
 func (d *Driver) Resolve(ctx context.Context, id string, r wire.Resolution) (wire.Transaction, error) {
@@ -82,7 +82,7 @@ func (d *Driver) Resolve(ctx context.Context, id string, r wire.Resolution) (wir
 			"note: %d bytes; 1 to %d are allowed", len(r.Note), txn.MaxMessageBytes)
 	}
 	token := shard.Token(d.tokens.Add(1))
-	rep := d.home(tid).do(ctx, token, &shard.Resolve{Token: token, ID: tid, Note: r.Note, Posted: postedWork[r.AfterCommit]},
+	rep := d.home(tid).do(ctx, token, &shard.Resolve{Token: token, ID: tid, Note: r.Note, AfterCommit: afterCommitChoices[r.AfterCommit]},
 		&shard.Cancel{ID: tid})
 	return d.result(&rep)
 }

@@ -14,18 +14,18 @@ import (
 // This file connects the pacers of a service with a declared rate, one in each node's call queue, to the service's
 // lender. The lender is on the node that leads the shard that the service's name selects. Package flow has the rules.
 
-// pacing is implemented by an rm.Caller that keeps to declared rates.
-type pacing interface {
+// rateLimiter is implemented by an rm.Caller that keeps to declared rates.
+type rateLimiter interface {
 	SetRate(service string, callsPerSecond float64, lender queue.Lender)
 	TurnWait(service string, acts bool, timeoutMs uint32) flow.TurnWait
 }
 
 // TurnRequest is a node's request for turns. It is sent between nodes.
 type TurnRequest struct {
-	Shard   uint32   `json:"shard"`
-	Service string   `json:"service"`
-	Node    string   `json:"node"`
-	Ask     flow.Ask `json:"ask"`
+	Shard   uint32           `json:"shard"`
+	Service string           `json:"service"`
+	Node    string           `json:"node"`
+	Request flow.LoanRequest `json:"ask"`
 }
 
 // lenders has the schedules of the services whose turns this node has lent.
@@ -36,8 +36,8 @@ type lenders struct {
 
 // setRate applies a service's declared rate. 0 means that it has none, or was removed.
 func (d *Driver) setRate(service string, callsPerSecond float64) {
-	if p, ok := d.caller.(pacing); ok {
-		p.SetRate(service, callsPerSecond, borrowing{d})
+	if p, ok := d.caller.(rateLimiter); ok {
+		p.SetRate(service, callsPerSecond, clusterLender{d})
 	}
 	if callsPerSecond == 0 {
 		d.lenders.mu.Lock()
@@ -48,7 +48,7 @@ func (d *Driver) setRate(service string, callsPerSecond float64) {
 
 // withTurns adds how long the work would wait at each of its services that has a declared rate.
 func (d *Driver) withTurns(demand shard.Demand) shard.Demand {
-	p, paces := d.caller.(pacing)
+	p, paces := d.caller.(rateLimiter)
 	reg := d.registry.Load()
 	for _, l := range demand.Lanes {
 		if e := reg.find(l.Service); !paces || e == nil || e.service.CallsPerSecond == 0 {
@@ -81,18 +81,18 @@ func (d *Driver) LendTurns(_ context.Context, q TurnRequest) (flow.Loan, error) 
 	if all.byService[q.Service] == nil {
 		all.byService[q.Service] = &flow.Lender{}
 	}
-	return all.byService[q.Service].Lend(d.now().MonoUs, e.service.CallsPerSecond, q.Node, q.Ask), nil
+	return all.byService[q.Service].Lend(d.now().MonoUs, e.service.CallsPerSecond, q.Node, q.Request), nil
 }
 
-// borrowing implements queue.Lender.
-type borrowing struct{ d *Driver }
+// clusterLender implements queue.Lender.
+type clusterLender struct{ d *Driver }
 
 // Lend implements queue.Lender.
-func (b borrowing) Lend(service string, ask flow.Ask) (flow.Loan, error) {
+func (b clusterLender) Lend(service string, ask flow.LoanRequest) (flow.Loan, error) {
 	cfg := &b.d.cfg
 	ctx, cancel := context.WithTimeout(context.Background(), flow.LoanTimeoutUs*time.Microsecond)
 	defer cancel()
-	q := TurnRequest{Shard: txn.LockShard(service, "", 1, cfg.Shards), Service: service, Node: cfg.Name, Ask: ask}
+	q := TurnRequest{Shard: txn.LockShard(service, "", 1, cfg.Shards), Service: service, Node: cfg.Name, Request: ask}
 	if cfg.Peers == nil {
 		return b.d.LendTurns(ctx, q)
 	}
@@ -100,7 +100,7 @@ func (b borrowing) Lend(service string, ask flow.Ask) (flow.Loan, error) {
 }
 
 // Share implements queue.Lender.
-func (b borrowing) Share() flow.Share {
+func (b clusterLender) Share() flow.Share {
 	share := flow.Share{Shards: len(b.d.runners)}
 	for i, r := range b.d.runners {
 		if !r.health().Leading {

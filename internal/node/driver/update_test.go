@@ -39,7 +39,7 @@ func TestUpdateLockOnParentBlocksOnlyNewReaders(t *testing.T) {
 
 	var waits sync.WaitGroup
 	defer waits.Wait()
-	late := s.begin(wire.Beginning{})
+	late := s.begin(wire.BeginRequest{})
 	waits.Go(func() {
 		take(late, 1, "k/4", wire.Shared)
 		end(late)

@@ -10,37 +10,37 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// lately holds sliding windows of recent events, for the node's health report (wire.Vitals). The Prometheus counters
+// recentEvents holds sliding windows of recent events, for the node's health report (wire.Vitals). The Prometheus counters
 // cannot serve that purpose, since a counter does not show when it increased.
-type lately struct {
-	begun            time.Time
-	writes           recent[time.Duration]
-	refusals, noKeys recent[string]
-	overloads        recent[wire.Overload] // Rejected is 0 in the keys; AddVitals fills it in from the counts
+type recentEvents struct {
+	begun              time.Time
+	writes             windowCounter[time.Duration]
+	rejections, noKeys windowCounter[string]
+	overloads          windowCounter[wire.Overload] // Rejected is 0 in the keys; AddVitals fills it in from the counts
 }
 
-func (l *lately) now() time.Duration { return time.Since(l.begun) }
+func (e *recentEvents) now() time.Duration { return time.Since(e.begun) }
 
-func (l *lately) noteOverload(n *shard.Notice) {
+func (e *recentEvents) noteOverload(n *shard.Notice) {
 	if slices.Contains(overloadReasons, n.Reason) && n.Text != "" {
-		l.overloads.add(l.now(), wire.Overload{Cause: n.Text, Service: n.Service, Identity: n.Owner})
+		e.overloads.add(e.now(), wire.Overload{Cause: n.Text, Service: n.Service, Identity: n.Owner})
 	}
 }
 
 // overloadReasons are the rejection reasons that mean the node has reached a limit.
 var overloadReasons = []reason.Code{reason.Overloaded, reason.OutboxFull, reason.TooManyWaiters}
 
-// Refused observes a request that the API rejected.
-func (m *Metrics) Refused(why reason.Code) {
+// Rejected observes a request that the API rejected.
+func (m *Metrics) Rejected(why reason.Code) {
 	if slices.Contains(overloadReasons, why) {
 		m.overloads.WithLabelValues(string(why)).Inc()
-		m.lately.refusals.add(m.lately.now(), string(why))
+		m.recent.rejections.add(m.recent.now(), string(why))
 	}
 }
 
-// queueing is implemented by an rm.Caller that notices when calls queue inside a service.
-type queueing interface {
-	Queueing(lately time.Duration) map[string]int
+// queueReporter is implemented by an rm.Caller that notices when calls queue inside a service.
+type queueReporter interface {
+	Queueing(recent time.Duration) map[string]int
 }
 
 // AddVitals adds this node's measurements to v. It does not wait for any shard.
@@ -60,15 +60,15 @@ func (d *Driver) AddVitals(v *wire.Vitals) {
 	v.DatabaseProblems, v.VerifyErrors = d.verifier.Report()
 	v.UnusableOperations, v.DifferentStatements = d.fileProblems()
 	v.LocalCommitsOff = d.localCommitsOff()
-	if q, ok := d.caller.(queueing); ok {
-		v.Queueing = q.Queueing(wire.Recent)
+	if q, ok := d.caller.(queueReporter); ok {
+		v.Queueing = q.Queueing(wire.RecentWindow)
 	}
 	if d.metrics == nil {
 		return
 	}
-	l, known := &d.metrics.lately, d.registry.Load()
+	l, known := &d.metrics.recent, d.registry.Load()
 	v.LogLatency, v.LogWrites = percentile99(l.writes.counts(l.now()))
-	v.Refusals, v.NoKeys = l.refusals.counts(l.now()), l.noKeys.counts(l.now())
+	v.Rejections, v.NoKeys = l.rejections.counts(l.now()), l.noKeys.counts(l.now())
 	for o, n := range l.overloads.counts(l.now()) {
 		o.Rejected = n
 		v.Overloads = append(v.Overloads, o)

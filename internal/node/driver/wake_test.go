@@ -30,7 +30,7 @@ func TestWakeRetriesCallsDespiteBackoff(t *testing.T) {
 			return finishes, `{}`
 		})
 	}
-	wake := func() wire.Waking {
+	wake := func() wire.WakeResult {
 		t.Helper()
 		w, err := s.driver.Wake(t.Context(), "f")
 		if err != nil {
@@ -39,7 +39,7 @@ func TestWakeRetriesCallsDespiteBackoff(t *testing.T) {
 		return w
 	}
 	answer(http.StatusOK)
-	if h := wake().Service.Health; h.Answered.IsZero() || h.Failures != 0 {
+	if h := wake().Service.Health; h.Responded.IsZero() || h.Failures != 0 {
 		t.Errorf("health without pending calls = %+v, want a response and no failures", h)
 	}
 
@@ -62,7 +62,7 @@ func TestWakeRetriesCallsDespiteBackoff(t *testing.T) {
 		return err == nil && v.Health.Waiting == len(ids) && v.Health.InFlight == 0
 	})
 	v, err := s.driver.Service(t.Context(), "f")
-	if h := v.Health; err != nil || h.Failures == 0 || h.FailingSince.IsZero() || h.Answered.IsZero() || !strings.Contains(h.LastError, "503") || h.RetryAt.IsZero() {
+	if h := v.Health; err != nil || h.Failures == 0 || h.FailingSince.IsZero() || h.Responded.IsZero() || !strings.Contains(h.LastError, "503") || h.RetryAt.IsZero() {
 		t.Errorf("health = %+v, %v; want failures with status 503 and a retry time", h, err)
 	}
 	// Each read converts the time anew, so two reads of the same time may differ by a millisecond.
@@ -70,12 +70,12 @@ func TestWakeRetriesCallsDespiteBackoff(t *testing.T) {
 		v, err := s.driver.Service(t.Context(), "f")
 		return err == nil && !v.Health.RetryAt.IsZero() && !get(ids[0]).Branches[0].RetryAt.Before(v.Health.RetryAt)
 	})
-	if w := wake(); w.Asked != len(ids) || w.Answered != 0 || !strings.Contains(w.Error, "503") || w.Service.Health.Failures < len(ids) {
+	if w := wake(); w.Called != len(ids) || w.Responded != 0 || !strings.Contains(w.Error, "503") || w.Service.Health.Failures < len(ids) {
 		t.Errorf("during the outage: %+v", w)
 	}
 
 	answer(http.StatusOK)
-	if w := wake(); w.Asked != len(ids) || w.Answered != len(ids) || w.Error != "" || w.Service.Health.Failures != 0 || w.Service.Health.Waiting != 0 {
+	if w := wake(); w.Called != len(ids) || w.Responded != len(ids) || w.Error != "" || w.Service.Health.Failures != 0 || w.Service.Health.Waiting != 0 {
 		t.Errorf("after the recovery: %+v", w)
 	}
 	for _, id := range ids {

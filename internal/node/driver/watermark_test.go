@@ -51,7 +51,7 @@ func TestOwnWatermarkWaitsOnlyForItsOwnWork(t *testing.T) {
 	stuck := submit("dead")
 	testkit.Await(s.t, "each watermark passes the stuck transaction, or is reported as held", func() bool {
 		submit("own", "released", "mixed")
-		settled := func(name string) bool { return *services[name].below.Load() > stuck || held(name).Behind > 0 }
+		settled := func(name string) bool { return *services[name].below.Load() > stuck || held(name).Lag > 0 }
 		return settled("own") && settled("released")
 	})
 	for _, name := range []string{"released", "mixed"} {
@@ -81,6 +81,6 @@ func TestOwnWatermarkWaitsOnlyForItsOwnWork(t *testing.T) {
 	services["dead"].stuck.Store(false)
 	testkit.Await(s.t, "nothing is held", func() bool {
 		submit("own", "released")
-		return held("own").Behind+held("released").Behind == 0
+		return held("own").Lag+held("released").Lag == 0
 	})
 }

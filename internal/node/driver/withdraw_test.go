@@ -90,7 +90,7 @@ func TestDroppedMessageInQueueIsNotSent(t *testing.T) {
 
 func TestSettledUndoInQueueIsNotSent(t *testing.T) {
 	n := startNarrowService(t)
-	id := n.begin(wire.Beginning{}).ID
+	id := n.begin(wire.BeginRequest{}).ID
 	n.step(id, 1, wire.StepOperation{Now: true, Operation: wire.Operation{Service: "shop", Action: "book", Payload: []byte(`"room"`)}})
 	n.call("book", "block")
 	n.must(n.driver.Rollback(t.Context(), id))

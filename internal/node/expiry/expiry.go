@@ -96,8 +96,8 @@ func (w *Watch) FollowRegistry(isRegistered func(service string) bool) {
 	w.isRegistered = isRegistered
 }
 
-// Saw records that a holder has presented a certificate. address may be empty.
-func (w *Watch) Saw(now time.Time, h Holder, address string, c Certificate) {
+// Record notes that a holder has presented a certificate. address may be empty.
+func (w *Watch) Record(now time.Time, h Holder, address string, c Certificate) {
 	if w == nil || c.Expires.IsZero() || !c.Due(now) && !w.active.Load() {
 		return
 	}

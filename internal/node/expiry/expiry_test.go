@@ -52,8 +52,8 @@ func TestACertificateIsListedUntilEveryInstanceHasRenewedIt(t *testing.T) {
 	var w Watch
 	old, renewed, now := leaf(730*day, 5*day), leaf(730*day, 730*day), start
 	for range 10 {
-		w.Saw(now, bank, "a", old)
-		w.Saw(now, bank, "b", renewed)
+		w.Record(now, bank, "a", old)
+		w.Record(now, bank, "b", renewed)
 		now = now.Add(Recheck)
 		if due := w.Due(now); len(due) != 1 || due[0].Address != "a" || !due[0].Expires.Equal(old.Expires) {
 			t.Fatalf("with one instance renewed: got %+v, want the other one", due)
@@ -66,8 +66,8 @@ func TestACertificateIsListedUntilEveryInstanceHasRenewedIt(t *testing.T) {
 
 func TestADailyJobStaysListed(t *testing.T) {
 	var w Watch
-	w.Saw(start, Holder{wire.ClientCertificate, "report"}, "", leaf(730*day, 5*day))
-	w.Saw(start, bank, "", leaf(730*day, 730*day))
+	w.Record(start, Holder{wire.ClientCertificate, "report"}, "", leaf(730*day, 5*day))
+	w.Record(start, bank, "", leaf(730*day, 730*day))
 	if due := w.Due(start.Add(day)); len(due) != 1 || due[0].Holder != "report" {
 		t.Errorf("after a day: got %+v, want the job", due)
 	}
@@ -80,8 +80,8 @@ func TestWatchIsBounded(t *testing.T) {
 	var w Watch
 	for i := range 2 * maxHolders {
 		c := leaf(730*day, day+time.Duration(i)*time.Second)
-		w.Saw(start, bank, "", c)
-		w.Saw(start, Holder{wire.ClientCertificate, fmt.Sprint(i)}, "", c)
+		w.Record(start, bank, "", c)
+		w.Record(start, Holder{wire.ClientCertificate, fmt.Sprint(i)}, "", c)
 	}
 	if listed := len(w.Due(start)); len(w.due) != maxHolders || len(w.due[bank]) != maxCertificates || listed != maxListed {
 		t.Errorf("got %d holders, %d certificates of one, and %d listed, want each at its limit", len(w.due), len(w.due[bank]), listed)

@@ -21,11 +21,11 @@ func (s *Snapshot) deferUntilLed(all []Finding) {
 		if all[i].Kind == FileUnusable && s.quorumGone() { // then a backup needs no leader
 			continue
 		}
-		for j, w := range all[i].Ways {
-			if w.Command != "" && !slices.ContainsFunc(leaderlessCommands, func(prefix string) bool {
-				return strings.HasPrefix(w.Command, prefix)
+		for j, r := range all[i].Remedies {
+			if r.Command != "" && !slices.ContainsFunc(leaderlessCommands, func(prefix string) bool {
+				return strings.HasPrefix(r.Command, prefix)
 			}) {
-				all[i].Ways[j] = Way{Case: w.Case, Advice: w.Advice + " This has to wait until every shard has a leader."}
+				all[i].Remedies[j] = Remedy{Case: r.Case, Advice: r.Advice + " This has to wait until every shard has a leader."}
 			}
 		}
 	}

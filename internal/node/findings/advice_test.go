@@ -54,8 +54,8 @@ func TestAdviceSuggestsOnlyApplicableCommands(t *testing.T) {
 		c.change(w)
 		var commands []string
 		for _, f := range NewCache(w).Get().Findings {
-			for _, way := range f.Ways {
-				commands = append(commands, way.Command)
+			for _, remedy := range f.Remedies {
+				commands = append(commands, remedy.Command)
 			}
 		}
 		if !slices.Contains(commands, c.want) || slices.ContainsFunc(commands, func(command string) bool { return strings.HasPrefix(command, c.omit) }) {
@@ -74,9 +74,9 @@ func TestErrorOfAnAgentIsRedacted(t *testing.T) {
 
 func TestContendedKeyPointsToReservations(t *testing.T) {
 	for mode, want := range map[string]string{"X": "lock mode commute", "C": "less often"} {
-		ways := fmt.Sprint(keyQueue([]*wire.Lock{{Service: "a", Key: "k", Waiters: []wire.LockHolder{{Mode: mode}}}}).Ways)
-		if !strings.Contains(ways, want) || !strings.Contains(ways, "docs/guides/reservations.md") {
-			t.Errorf("waiters in mode %s: advice = %s, want %q and the guide", mode, ways, want)
+		remedies := fmt.Sprint(keyQueue([]*wire.Lock{{Service: "a", Key: "k", Waiters: []wire.LockHolder{{Mode: mode}}}}).Remedies)
+		if !strings.Contains(remedies, want) || !strings.Contains(remedies, "docs/guides/reservations.md") {
+			t.Errorf("waiters in mode %s: advice = %s, want %q and the guide", mode, remedies, want)
 		}
 	}
 }
@@ -98,9 +98,9 @@ func TestSilentServiceAdviceFitsItsInstances(t *testing.T) {
 			w.silent(time.Hour)
 			w.a.Instances, w.a.Health.InDoubt, w.a.OpenTransactions = c.instances, open, open
 			w.a.Identity = "5c1f" // as an agent registers
-			ways := fmt.Sprint(NewCache(w).Get().Findings[0].Ways)
-			if strings.Contains(ways, "--config") != c.config || strings.Contains(ways, "new and old") != c.several {
-				t.Errorf("%s, %d open: advice = %s", name, open, ways)
+			remedies := fmt.Sprint(NewCache(w).Get().Findings[0].Remedies)
+			if strings.Contains(remedies, "--config") != c.config || strings.Contains(remedies, "new and old") != c.several {
+				t.Errorf("%s, %d open: advice = %s", name, open, remedies)
 			}
 		}
 	}

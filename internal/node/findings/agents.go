@@ -32,14 +32,14 @@ func (s *Snapshot) agentsDown() (all []Finding) {
 		a, names := longest[service], slices.Compact(nodes[service])
 		where := plural(len(names), "node ", "nodes ") + joinNames(names)
 		f := Finding{
-			Kind: AgentDown, Severity: Warning, Subject: service, Since: a.Since, Said: cmp.Or(a.Error, "it has not registered yet"),
+			Kind: AgentDown, Severity: Warning, Subject: service, Since: a.Since, LastError: cmp.Or(a.Error, "it has not registered yet"),
 			Cause: "The agent of " + service + " in " + where + " has been unable to start for " + s.age(a.Since),
 			Affected: []Affected{
 				{Text: "Unless " + service + " has another agent, transactions cannot use it, and its prepared branches stay locked."},
 			},
 			NotAffected: "The coordinator, and other services.",
 			Outlook:     "The node keeps retrying.",
-			Ways: []Way{
+			Remedies: []Remedy{
 				{Case: "Its database or operations file is the cause", Advice: "Fix that. No restart is needed. The node's log has the details."},
 				{Case: "Its settings are wrong", Advice: "Correct the configuration file, and restart " + where + "."},
 			},
@@ -49,9 +49,9 @@ func (s *Snapshot) agentsDown() (all []Finding) {
 		}
 		problem := wire.ParseServerProblem(a.Error)
 		if r, known := serverRemedies[problem]; known {
-			f.Ways = slices.Insert(f.Ways, 0, Way{Case: r.when, Advice: r.advice})
+			f.Remedies = slices.Insert(f.Remedies, 0, Remedy{Case: r.when, Advice: r.advice})
 		} else if problem == wire.OtherCoordinator {
-			f.Ways = otherCoordinatorRemedies(where)
+			f.Remedies = otherCoordinatorRemedies(where)
 		}
 		all = append(all, f)
 	}
@@ -62,7 +62,9 @@ func (s *Snapshot) agentsDown() (all []Finding) {
 func (s *Snapshot) allAgentsStarted(service string) bool {
 	isStarting := func(a wire.AgentDown) bool { return a.Service == service }
 	return len(s.Vitals) > 1 &&
-		!slices.ContainsFunc(s.Vitals, func(node wire.Vitals) bool { return !node.Answered || slices.ContainsFunc(node.AgentsDown, isStarting) })
+		!slices.ContainsFunc(s.Vitals, func(node wire.Vitals) bool {
+			return !node.Responded || slices.ContainsFunc(node.AgentsDown, isStarting)
+		})
 }
 
 // agentNodes returns the nodes that are configured with an agent of the service, and those that no longer are.
@@ -95,7 +97,7 @@ func (s *Snapshot) agentAlone(v *wire.Service) []Finding {
 		Affected:    []Affected{{Text: "If " + node + " stops, transactions cannot use " + v.Name + "."}},
 		NotAffected: "Transactions complete while that node runs.",
 		Outlook:     "This clears when a second instance registers.",
-		Ways:        []Way{{Case: "The service must outlast that node", Advice: "List the agent in the --config file of another node."}},
+		Remedies:    []Remedy{{Case: "The service must outlast that node", Advice: "List the agent in the --config file of another node."}},
 	}
 	// An agent that moves out of a node gets the time to start in its own process.
 	justStarted := func(n wire.Vitals) bool {
@@ -105,7 +107,7 @@ func (s *Snapshot) agentAlone(v *wire.Service) []Finding {
 		others := plural(len(missing), "node ", "nodes ") + joinNames(missing)
 		f.Severity = Warning
 		f.Cause += ", since " + others + " restarted without one"
-		f.Ways = []Way{
+		f.Remedies = []Remedy{
 			{Case: "That was a mistake", Advice: "Restart " + others + " with the --config file that lists the agent."},
 			{
 				Case:   "One agent is enough",
@@ -118,8 +120,8 @@ func (s *Snapshot) agentAlone(v *wire.Service) []Finding {
 
 // otherCoordinatorRemedies is for an agent whose database is bound to another coordinator. Rebinding comes last, because
 // it gives up that coordinator's decisions.
-func otherCoordinatorRemedies(where string) []Way {
-	return []Way{
+func otherCoordinatorRemedies(where string) []Remedy {
+	return []Remedy{
 		{
 			Case:   "The node was started with a wrong or empty --data",
 			Advice: "Restart " + where + " with the original data directory, or restore a backup.",
@@ -149,12 +151,14 @@ func (s *Snapshot) lacksAgent(service string) bool {
 
 // inNodeRemedies is for a service that may have lost its agent because a node was restarted without its configuration.
 // A registration does not say where its agent runs, but one inside a node listens on loopback by default.
-func inNodeRemedies(v *wire.Service) []Way {
+func inNodeRemedies(v *wire.Service) []Remedy {
 	onLoopback := func(instance wire.Instance) bool { return strings.Contains(instance.Address, "://127.0.0.1:") }
 	if !mayHaveAgent(v) || !slices.ContainsFunc(v.Instances, onLoopback) {
 		return nil
 	}
-	return []Way{restartWithConfig}
+	return []Remedy{restartWithConfig}
 }
 
-var restartWithConfig = Way{Case: "Its agent ran inside a node", Advice: "Restart that node with the --config file that lists the agent."}
+var restartWithConfig = Remedy{
+	Case: "Its agent ran inside a node", Advice: "Restart that node with the --config file that lists the agent.",
+}

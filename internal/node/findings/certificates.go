@@ -22,7 +22,7 @@ func (s *Snapshot) certificates(v *wire.Vitals) []Finding {
 		return nil
 	}
 	f := s.expiring(v.Name, "The "+c.Use+" certificate of node "+v.Name, c.Expires)
-	f.Ways = renewals("the node", "assent secure cert FOLDER --node "+v.Name)
+	f.Remedies = renewals("the node", "assent secure cert FOLDER --node "+v.Name)
 	return []Finding{f}
 }
 
@@ -45,7 +45,7 @@ func (s *Snapshot) presentedCertificates() (all []Finding) {
 			which, command = which+" at "+c.Address, "assent secure cert FOLDER --service "+c.Holder+"=HOST"
 		}
 		f := s.expiring(subject, which, c.Expires)
-		f.Ways = renewals("each instance", command)
+		f.Remedies = renewals("each instance", command)
 		f.Outlook = "This clears about a minute after its last use, once the " + c.Use + " has connected with a new one."
 		all = append(all, f)
 	}
@@ -55,20 +55,21 @@ func (s *Snapshot) presentedCertificates() (all []Finding) {
 func (s *Snapshot) expiring(subject, which string, expires time.Time) Finding {
 	left := expires.Sub(s.At)
 	f := Finding{
-		Kind: CertificateExpires, Severity: Warning, Subject: subject, Cause: which + " expires in " + Span(left), Outlook: needsOperator,
+		Kind: CertificateExpires, Severity: Warning, Subject: subject, Cause: which + " expires in " + FormatDuration(left),
+		Outlook:  needsOperator,
 		Affected: []Affected{{Text: "After that, new connections that depend on it will fail."}},
 	}
 	if left < expiryCritical {
 		f.Severity = Critical
 	}
 	if left <= 0 {
-		f.Since, f.Cause, f.Affected[0].Text = expires, which+" expired "+Span(-left)+" ago", "New connections that depend on it fail."
+		f.Since, f.Cause, f.Affected[0].Text = expires, which+" expired "+FormatDuration(-left)+" ago", "New connections that depend on it fail."
 	}
 	return f
 }
 
-func renewals(where, command string) []Way {
-	return []Way{
+func renewals(where, command string) []Remedy {
+	return []Remedy{
 		{Case: "Assent issued it", Advice: "Renew it, and copy the files to " + where + ". No restart is needed.", Command: command},
 		{Case: "It is a CA certificate, or was issued elsewhere", Advice: "Get a new one, and replace the file."},
 	}

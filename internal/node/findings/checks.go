@@ -29,10 +29,11 @@ func (s *Snapshot) checksFailing() (all []Finding) {
 				{Text: "Their messages are not sent, although their local transactions may have committed."},
 			},
 			NotAffected: "Transactions whose clients commit or roll back by themselves.", Outlook: keepsRetrying,
-			Ways: []Way{wakeRemedy(name, "It can be fixed", "Check its log and fix the error.")},
+			Remedies: []Remedy{wakeRemedy(name, "It can be fixed", "Check its log and fix the error.")},
 		}
 		if t, lastError := firstFailingCheck(s.checks[name]); t != nil {
-			f.Said, f.Ways = lastError, append(append(remedies(v, wire.ParseCause(lastError), lastError), f.Ways...), decideCheckRemedy(t))
+			f.LastError = lastError
+			f.Remedies = append(append(remediesFor(v, wire.ParseCause(lastError), lastError), f.Remedies...), decideCheckRemedy(t))
 			if t.AwaitsLocalCommit {
 				f.describeLocalCommits(t, h.FailingChecks)
 			}
@@ -56,7 +57,7 @@ func firstFailingCheck(sample wire.TransactionPage) (t *wire.Transaction, lastEr
 	return nil, ""
 }
 
-func decideCheckRemedy(t *wire.Transaction) Way {
+func decideCheckRemedy(t *wire.Transaction) Remedy {
 	if t.AwaitsLocalCommit {
 		return forceLocalRemedy(t)
 	}
@@ -66,5 +67,5 @@ func decideCheckRemedy(t *wire.Transaction) Way {
 		advice = "Only its check can commit a restored transaction. " +
 			"Roll it back, and submit its messages in a new transaction if the client's local transaction committed."
 	}
-	return Way{Case: "A check cannot wait", Advice: advice, Command: "assent txn get " + t.ID, Action: ShowTransaction, Target: t.ID}
+	return Remedy{Case: "A check cannot wait", Advice: advice, Command: "assent txn get " + t.ID, Action: ShowTransaction, Target: t.ID}
 }

@@ -10,8 +10,8 @@ import (
 
 func leaderless(s wire.ShardReplicas) bool { return s.Leader == "" }
 
-func showClusterRemedy(when, advice string) Way {
-	return Way{Case: when, Advice: advice, Command: "assent cluster status", Action: ShowCluster}
+func showClusterRemedy(when, advice string) Remedy {
+	return Remedy{Case: when, Advice: advice, Command: "assent cluster status", Action: ShowCluster}
 }
 
 func (s *Snapshot) vitalsOf(member string) wire.Vitals {
@@ -75,7 +75,7 @@ func (s *Snapshot) noLeader(down []string) Finding {
 	if n := len(down); n > 0 {
 		f.Cause += ": " + joinNames(down) + plural(n, " is down", " are down")
 	}
-	f.Ways = []Way{
+	f.Remedies = []Remedy{
 		showClusterRemedy("Nodes are down", "Start them with their data directories."),
 		{
 			Case:   "They are running",
@@ -95,7 +95,7 @@ func (s *Snapshot) nodeDown(m *wire.Member) Finding {
 	f := Finding{
 		Kind: NodeDown, Severity: Warning, Subject: target, Cause: "Node " + target + " is down", Since: s.vitalsOf(m.ID).Heard,
 		NotAffected: "No decision is lost.", Outlook: "It catches up automatically when it returns.",
-		Ways: []Way{
+		Remedies: []Remedy{
 			showClusterRemedy("It is down", "Start it. If it is running, check its network connection."),
 			{
 				Case:    "It is permanently gone",
@@ -140,7 +140,7 @@ func (s *Snapshot) incomplete() Finding {
 		Kind: Incomplete, Severity: Warning, Cause: "Some checks could not be completed",
 		Affected: []Affected{{Text: "The data on " + joinNames(s.Missing) + " is incomplete, so there may be other problems."}},
 		Outlook:  "This is temporary if a node is starting or busy, or an upgrade is in progress.",
-		Ways:     []Way{showClusterRemedy("It persists", "Query another node, and check the nodes' logs.")},
+		Remedies: []Remedy{showClusterRemedy("It persists", "Query another node, and check the nodes' logs.")},
 	}
 	if slices.Contains(s.Missing, "cluster") {
 		f.Severity, f.Cause = Critical, "This node has not started yet"
@@ -162,7 +162,7 @@ func (s *Snapshot) unprotected() []Finding {
 		Kind: Unprotected, Severity: Warning,
 		Cause: joinNames(open) + " can be reached without TLS or without authentication", Outlook: needsOperator,
 		Affected: []Affected{{Text: "Others on the network may be able to read and end transactions."}},
-		Ways: []Way{
+		Remedies: []Remedy{
 			{Case: "It was never protected", Advice: "Set up certificates and authentication.", Command: "assent secure init --help"},
 			{Case: "Protection is being rolled out", Advice: "Once all clients authenticate, restart the nodes without --accept-plain."},
 		},

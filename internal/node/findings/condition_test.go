@@ -10,7 +10,7 @@ func TestRemediesAreShownAsConditions(t *testing.T) {
 		"MySQL is read-only":  "If MySQL is read-only",
 		"202 means success":   "If 202 means success",
 	} {
-		if got := (Way{Case: text}).Condition(); got != want {
+		if got := (Remedy{Case: text}).Condition(); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

@@ -10,11 +10,11 @@ import (
 func (s *Snapshot) operationsExposed() (all []Finding) {
 	for _, e := range s.listedByServices(func(v *wire.Vitals) []wire.DisabledOperations { return v.ExposedOperations }) {
 		all = append(all, Finding{
-			Kind: OperationExposed, Severity: Notice, Subject: e.Service, Said: e.Error,
+			Kind: OperationExposed, Severity: Notice, Subject: e.Service, LastError: e.Error,
 			Cause:    fmt.Sprintf("%s has %s that its database does not fully protect", e.Service, count(e.Count, "operation")),
 			Affected: []Affected{{Text: "Transactions that use " + joinNames(e.Names) + " work, but run the risk that the agent describes."}},
 			Outlook:  "The agent notices a correction without a restart.",
-			Ways:     []Way{wakeRemedy(e.Service, "You have followed the agent's advice", "Check the service again.")},
+			Remedies: []Remedy{wakeRemedy(e.Service, "You have followed the agent's advice", "Check the service again.")},
 		})
 	}
 	return all
@@ -25,12 +25,12 @@ func (s *Snapshot) operationsExposed() (all []Finding) {
 func (s *Snapshot) rowsDisturbed() (all []Finding) {
 	for _, i := range s.listedByServices(func(v *wire.Vitals) []wire.DisabledOperations { return v.Incidents }) {
 		all = append(all, Finding{
-			Kind: RowDisturbed, Severity: Warning, Subject: i.Service, Said: i.Error,
+			Kind: RowDisturbed, Severity: Warning, Subject: i.Service, LastError: i.Error,
 			Cause:       fmt.Sprintf("%s has found an unexpected value in a row", i.Service),
 			Affected:    []Affected{{Text: "The data may not match the outcome of " + joinNames(i.Names) + "."}},
 			NotAffected: "Other transactions. These have ended, and hold no keys.",
 			Outlook:     "The agent reports each incident until you delete it.",
-			Ways: []Way{
+			Remedies: []Remedy{
 				{
 					Case: "A row is still wrong",
 					Advice: "The table assent_change.incident (on MySQL, assent_v1_incident) names each row. " +

@@ -27,7 +27,7 @@ func (s *Snapshot) directoryGone(m *wire.Member) Finding {
 		Kind: FileUnusable, Severity: Critical, Subject: node, Outlook: needsOperator,
 		Cause:    "The data directory of node " + node + " was deleted, moved or replaced",
 		Affected: []Affected{{Text: "The node acknowledges nothing more. Its state is only in its memory, and is lost when it stops."}},
-		Ways: []Way{
+		Remedies: []Remedy{
 			{Case: "You have no backup of this state", Advice: "Take one before you stop any node.", Command: "assent backup --out FILE"},
 			{Case: "It was only moved", Advice: "Move it back, and restart the node."},
 		},
@@ -36,26 +36,26 @@ func (s *Snapshot) directoryGone(m *wire.Member) Finding {
 		f.Affected = append(f.Affected, Affected{Text: "Transactions cannot begin or end."})
 		for _, other := range s.Cluster.Members {
 			if other.State == wire.MemberDown {
-				f.Ways = append(f.Ways, Way{
+				f.Remedies = append(f.Remedies, Remedy{
 					Case:   "Node " + other.Name + ", which is down, still has its directory",
 					Advice: "Start or reconnect it first. That may bring the quorum back.",
 				})
 			}
 		}
 		if len(s.Cluster.Members) > 1 {
-			f.Ways = append(f.Ways, Way{
+			f.Remedies = append(f.Remedies, Remedy{
 				Case:    "The backup is rejected because it may lack commits",
 				Advice:  "Stop only the nodes that still have their directories, and salvage those.",
 				Command: "assent backup --data DIR --out FILE",
 			})
 		}
-		f.Ways = append(f.Ways, Way{
+		f.Remedies = append(f.Remedies, Remedy{
 			Case: "It is lost", Advice: "Once you have the backup, stop all nodes and restore it.", Command: "assent restore --help",
 		})
 		return f
 	}
 	f.NotAffected = "The other nodes have the data."
-	f.Ways = append(f.Ways, Way{
+	f.Remedies = append(f.Remedies, Remedy{
 		Case: "It is lost", Advice: "Stop the node and remove it. Then start it with an empty directory and --join.",
 		Command: "assent cluster remove " + node, Action: RemoveNode, Target: node,
 	})

@@ -33,12 +33,12 @@ func (s *Snapshot) operationsDisabled() (all []Finding) {
 			where = " if they reach that instance, as they may after a failover"
 		}
 		all = append(all, Finding{
-			Kind: OperationDisabled, Severity: Warning, Subject: service, Said: d.Error,
+			Kind: OperationDisabled, Severity: Warning, Subject: service, LastError: d.Error,
 			Cause:       cause,
 			Affected:    []Affected{{Text: "Transactions that use " + joinNames(d.Names) + " abort" + where + "."}},
 			NotAffected: "Its other operations, and its commits and rollbacks.",
 			Outlook:     "An agent enables an operation again as soon as the database accepts its statements.",
-			Ways: []Way{
+			Remedies: []Remedy{
 				{
 					Case:   "The database rejects a statement",
 					Advice: "Correct the schema or the privileges, or else the agent's operations file, which it reloads.",

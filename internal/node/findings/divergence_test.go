@@ -16,7 +16,7 @@ func TestAdviceForADivergedNodeFitsTheCluster(t *testing.T) {
 		s := &Snapshot{Vitals: []wire.Vitals{{Member: "a", Shards: []wire.ReplicaVitals{{SetAside: true}}}}}
 		s.Cluster.Members = append([]wire.Member{{ID: "a", Level: 16}}, others...)
 		s.Cluster.Shards = []wire.ShardReplicas{{Voters: []string{"a", "b"}[:1+len(others)]}}
-		if got := s.diverged(&s.Cluster.Members[0]).Ways[0].Advice; !strings.HasPrefix(got, want) {
+		if got := s.diverged(&s.Cluster.Members[0]).Remedies[0].Advice; !strings.HasPrefix(got, want) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

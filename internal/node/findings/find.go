@@ -24,7 +24,7 @@ func (s *Snapshot) find() []Finding {
 	all = slices.Concat(all, s.localCommitsOff(), s.nodesCannotCall())
 	all = s.withImpairedNodes(all)
 	slices.SortStableFunc(all, func(a, b Finding) int {
-		return cmp.Or(severityRank[b.Severity]-severityRank[a.Severity], b.HeldUp()-a.HeldUp(),
+		return cmp.Or(severityRank[b.Severity]-severityRank[a.Severity], b.TotalAffected()-a.TotalAffected(),
 			cmp.Or(a.Since, s.At).Compare(cmp.Or(b.Since, s.At)))
 	})
 	all = append(s.pausedCluster(), all...) // listed first, because nothing progresses until the cluster is released
@@ -58,7 +58,7 @@ func shorten(all []Finding) (listed []Finding) {
 	return append(listed, Finding{
 		Kind: Incomplete, Severity: Notice, Subject: omittedSubject, Cause: count(len(all)-len(listed), "more finding") + " are not listed",
 		Outlook: "They are of the same kinds as those above, and appear as those clear.",
-		Ways: []Way{
+		Remedies: []Remedy{
 			{Case: "Many services are affected", Advice: "Look for a common cause, such as the network.", Command: "assent service list"},
 		},
 	})

@@ -36,7 +36,7 @@ func calm() *world {
 	w.cluster.Shards = []wire.ShardReplicas{{Leader: ids[0], Voters: ids}}
 	for _, id := range ids {
 		w.cluster.Members = append(w.cluster.Members, wire.Member{ID: id, Name: id[:2], State: "up", Protection: wire.ProtectionLoopback})
-		w.vitals = append(w.vitals, wire.Vitals{Member: id, Name: id[:2], Answered: true, Started: time.Now(), Disk: wire.Disk{Size: 1 << 40, Free: 1 << 35, MinFree: 1 << 29}})
+		w.vitals = append(w.vitals, wire.Vitals{Member: id, Name: id[:2], Responded: true, Started: time.Now(), Disk: wire.Disk{Size: 1 << 40, Free: 1 << 35, MinFree: 1 << 29}})
 	}
 	return w
 }
@@ -60,7 +60,7 @@ func (w *world) Locks(ctx context.Context, _ wire.LockQuery) (wire.LockPage, err
 }
 
 func (w *world) Transactions(_ context.Context, q wire.ListQuery) (wire.TransactionPage, error) {
-	list := slices.DeleteFunc(slices.Clone(w.byState[string(q.State)]), func(t wire.Transaction) bool { return !q.Admits(&t, time.Now()) })
+	list := slices.DeleteFunc(slices.Clone(w.byState[string(q.State)]), func(t wire.Transaction) bool { return !q.Selects(&t, time.Now()) })
 	if len(list) > q.PageSize {
 		return wire.TransactionPage{Transactions: list[:q.PageSize], NextPageToken: "more"}, nil
 	}
@@ -104,7 +104,7 @@ func (w *world) unlisted(d time.Duration) {
 }
 
 func (w *world) stop(i int) {
-	w.cluster.Members[i].State, w.vitals[i].Answered, w.vitals[i].Heard = "down", false, ago(3*time.Minute)
+	w.cluster.Members[i].State, w.vitals[i].Responded, w.vitals[i].Heard = "down", false, ago(3*time.Minute)
 }
 
 func (w *world) sized(nodes, voters, replicas int) {
@@ -248,19 +248,19 @@ var cases = []struct {
 	{"an agent of an unknown broker", "warning broker_unconfirmed a", "nats:1", func(w *world) { w.a.Broker, w.a.BrokerUnconfirmed = "nats:1", true }},
 	{"an outbox below half", "", "", func(w *world) { w.a.Health.Outbox, w.a.Health.OutboxPercent = 49, 49 }},
 	{"an outbox at half", "warning outbox_filling a", "50% full", func(w *world) { w.a.Health.Outbox, w.a.Health.OutboxPercent = 50, 50 }},
-	{"a clean-up is a little behind", "", "", func(w *world) { w.a.Health.Cleanup.Behind = cleanupHeldAge - 1 }},
+	{"a clean-up is a little behind", "", "", func(w *world) { w.a.Health.Cleanup.Lag = cleanupHeldAge - 1 }},
 	{"a clean-up is held", "notice cleanup_held a", "Transaction t1", func(w *world) {
-		w.a.Health.Cleanup = wire.HeldCleanup{Transaction: "t1", WaitsAt: "b", Behind: time.Hour, Records: 10, RecordsPerDay: 240}
+		w.a.Health.Cleanup = wire.HeldCleanup{Transaction: "t1", WaitsAt: "b", Lag: time.Hour, Records: 10, RecordsPerDay: 240}
 	}},
 	{"a held clean-up has grown", "warning cleanup_held a", "12000000 a day", func(w *world) {
-		w.a.Health.Cleanup = wire.HeldCleanup{Transaction: "t1", Behind: time.Hour, Records: manyHeldRecords, RecordsPerDay: 12_000_000}
+		w.a.Health.Cleanup = wire.HeldCleanup{Transaction: "t1", Lag: time.Hour, Records: manyHeldRecords, RecordsPerDay: 12_000_000}
 	}},
 	{"a delayed message holds a database's clean-up", "notice cleanup_held a", "Transaction t1", func(w *world) {
-		w.a.Health.Cleanup = wire.HeldCleanup{Transaction: "t1", WaitsAt: "b", Behind: 720 * time.Hour, Records: 3_000_000}
+		w.a.Health.Cleanup = wire.HeldCleanup{Transaction: "t1", WaitsAt: "b", Lag: 720 * time.Hour, Records: 3_000_000}
 	}},
 	{"a delayed message holds a broker's clean-up", "warning cleanup_held a", "Transaction t1", func(w *world) {
 		w.a.Broker = "kafka:1"
-		w.a.Health.Cleanup = wire.HeldCleanup{Transaction: "t1", WaitsAt: "a", Behind: 720 * time.Hour, Records: 500_000}
+		w.a.Health.Cleanup = wire.HeldCleanup{Transaction: "t1", WaitsAt: "a", Lag: 720 * time.Hour, Records: 500_000}
 	}},
 	{"a check failed just now", "", "", func(w *world) { w.a.Health.FailingChecks, w.a.Health.ChecksFailingSince = 1, ago(checkFailureAge-1) }},
 	{"checks fail, other calls succeed", "warning check_failing a", "status 500", func(w *world) {
@@ -403,7 +403,7 @@ var cases = []struct {
 		w.vitals[1].Impairment = &wire.Impairment{Services: []string{"a"}}
 	}},
 	{"an isolated node", "warning node_impaired n2", "cannot connect to node n2", func(w *world) {
-		w.vitals[1].Answered, w.vitals[1].Impairment = false, &wire.Impairment{Isolated: true}
+		w.vitals[1].Responded, w.vitals[1].Impairment = false, &wire.Impairment{Isolated: true}
 	}},
 	{"an impaired node stops", "warning node_down n2", "", func(w *world) {
 		w.stop(1)
@@ -488,9 +488,9 @@ var cases = []struct {
 	{"a gap blocks keys", "warning history_gap n1", "HISTORY_INCOMPLETE", func(w *world) {
 		w.vitals[0].History = &wire.Archive{KeysInUse: true, MaxAge: day, Gaps: []wire.Gap{{Records: 7, Refilling: true}}}
 	}},
-	{"overload", "warning overload", "7 were rejected with OVERLOADED", func(w *world) { w.vitals[1].Refusals = map[string]int{"OVERLOADED": 7} }},
+	{"overload", "warning overload", "7 were rejected with OVERLOADED", func(w *world) { w.vitals[1].Rejections = map[string]int{"OVERLOADED": 7} }},
 	{"the worst overload is named first", "warning overload", "A key of b is overloaded: 7 requests", func(w *world) {
-		w.vitals[0].Refusals = map[string]int{"OVERLOADED": 7}
+		w.vitals[0].Rejections = map[string]int{"OVERLOADED": 7}
 		w.vitals[0].Overloads = []wire.Overload{{Cause: "service", Service: "a", Rejected: 3}, {Cause: "key", Service: "b", Rejected: 2}}
 		w.vitals[1].Overloads = []wire.Overload{{Cause: "key", Service: "b", Rejected: 2}}
 	}},
@@ -504,7 +504,7 @@ var cases = []struct {
 	}},
 	{"a service that is down is not overloaded", "critical service_silent a, warning overload", "a is down: 7 requests", func(w *world) {
 		w.silent(time.Hour)
-		w.vitals[0].Refusals = map[string]int{"OVERLOADED": 7}
+		w.vitals[0].Rejections = map[string]int{"OVERLOADED": 7}
 		w.vitals[0].Overloads = []wire.Overload{{Cause: "service_down", Service: "a", Rejected: 7}}
 	}},
 	{"an instance restarts", "", "", func(w *world) { w.failingInstance(time.Minute, "refused") }},
@@ -517,7 +517,7 @@ var cases = []struct {
 	{"longer queue first", "warning key_queue b, warning key_queue a", "for k of b", func(w *world) { w.queue("a", "k", "h", "t"); w.queue("b", "k", "h", "u", "v") }},
 	{"unprotected", "warning unprotected", "n2 can be reached", func(w *world) { w.cluster.Members[1].Protection = wire.ProtectionNone }},
 	{"a list hangs", "critical service_silent a, warning incomplete", "on waits is incomplete", func(w *world) { w.silent(time.Hour); w.hangs = true }},
-	{"a node does not tell", "warning incomplete", "on vitals is incomplete", func(w *world) { w.vitals[1].Answered = false }},
+	{"a node does not tell", "warning incomplete", "on vitals is incomplete", func(w *world) { w.vitals[1].Responded = false }},
 	{"starting", "critical incomplete", "not started", func(w *world) { w.starting = wire.NotStarted() }},
 }
 
@@ -533,7 +533,7 @@ func TestEveryKindOfProblemYieldsAFindingWithAdvice(t *testing.T) {
 				var got []string
 				for _, f := range s.Findings {
 					got = append(got, strings.TrimSpace(fmt.Sprintf("%s %s %s", f.Severity, f.Kind, f.Subject)))
-					if f.Cause == "" || f.Outlook == "" || len(f.Ways) == 0 {
+					if f.Cause == "" || f.Outlook == "" || len(f.Remedies) == 0 {
 						t.Errorf("it leaves the reader alone: %+v", f)
 					}
 				}

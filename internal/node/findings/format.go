@@ -9,9 +9,9 @@ import (
 
 const day = 24 * time.Hour
 
-// Span formats a duration for a finding: in a single unit, or in hours and minutes if it is between an hour
+// FormatDuration formats a duration for a finding: in a single unit, or in hours and minutes if it is between an hour
 // and two days.
-func Span(d time.Duration) string {
+func FormatDuration(d time.Duration) string {
 	switch {
 	case d < time.Minute:
 		return fmt.Sprintf("%d s", max(d/time.Second, 1))
@@ -25,7 +25,7 @@ func Span(d time.Duration) string {
 	return fmt.Sprintf("%d h %d min", d/time.Hour, d%time.Hour/time.Minute)
 }
 
-func (s *Snapshot) age(since time.Time) string { return Span(s.At.Sub(since)) }
+func (s *Snapshot) age(since time.Time) string { return FormatDuration(s.At.Sub(since)) }
 
 func plural(n int, one, many string) string {
 	if n == 1 {

@@ -17,20 +17,20 @@ const omittedSubject = "findings"
 // severity and cases. A text is shared only if it is every member's own text once the placeholder is replaced with the
 // member's subject, so no member loses advice.
 type Group struct {
-	Members     []int  // indexes into the arranged findings
-	Placeholder string // stands for a member's subject in the shared texts; empty for a single finding
-	NotAffected string // empty unless it is shared
-	Outlook     string // empty unless it is shared
-	Ways        []Way  // the shared remedies, without their actions
+	Members     []int    // indexes into the arranged findings
+	Placeholder string   // stands for a member's subject in the shared texts; empty for a single finding
+	NotAffected string   // empty unless it is shared
+	Outlook     string   // empty unless it is shared
+	Remedies    []Remedy // the shared remedies, without their actions
 
-	sharedWays []int // the positions of Ways among each member's remedies
+	sharedRemedies []int // the positions of Remedies among each member's remedies
 }
 
 // Shared reports whether the group has several findings, whose common advice is shown once.
 func (g *Group) Shared() bool { return len(g.Members) > 1 }
 
-// SharesWay reports whether the group's Ways include the remedy that each member has at position i.
-func (g *Group) SharesWay(i int) bool { return slices.Contains(g.sharedWays, i) }
+// SharesRemedy reports whether the group's Remedies include the remedy that each member has at position i.
+func (g *Group) SharesRemedy(i int) bool { return slices.Contains(g.sharedRemedies, i) }
 
 // Arrange orders and groups findings for people; the API keeps the order of find. Within each severity, the cluster's
 // own findings come first, because they may explain those of the services. A group takes the place of its first member.
@@ -42,13 +42,13 @@ func Arrange(all []Finding) (groups []Group) {
 	slices.SortStableFunc(order, func(i, j int) int {
 		return cmp.Or(severityRank[all[j].Severity]-severityRank[all[i].Severity], cmp.Compare(all[i].scope(), all[j].scope()))
 	})
-	similar := map[likeness][]int{}
+	similar := map[groupKey][]int{}
 	for _, i := range order {
-		key := all[i].likeness()
+		key := all[i].groupKey()
 		similar[key] = append(similar[key], i)
 	}
 	for _, i := range order {
-		switch members := similar[all[i].likeness()]; {
+		switch members := similar[all[i].groupKey()]; {
 		case len(members) < minGroup:
 			groups = append(groups, Group{Members: []int{i}})
 		case members[0] == i:
@@ -91,20 +91,20 @@ func (f *Finding) scope() scope {
 	return ofCluster
 }
 
-// likeness is what the members of a group have in common. It includes the cases, because a service that is down and
+// groupKey is what the members of a group have in common. It includes the cases, because a service that is down and
 // a service that is slow have findings of the same kind, but need different advice.
-type likeness struct {
+type groupKey struct {
 	kind     Kind
 	severity Severity
 	cases    string
 }
 
-func (f *Finding) likeness() likeness {
+func (f *Finding) groupKey() groupKey {
 	var cases []string
-	for _, w := range f.Ways {
-		cases = append(cases, strconv.Quote(strings.TrimPrefix(w.Case, f.Subject+" "))) // a case may begin with the subject
+	for _, r := range f.Remedies {
+		cases = append(cases, strconv.Quote(strings.TrimPrefix(r.Case, f.Subject+" "))) // a case may begin with the subject
 	}
-	return likeness{f.Kind, f.Severity, strings.Join(cases, "")}
+	return groupKey{f.Kind, f.Severity, strings.Join(cases, "")}
 }
 
 func newGroup(all []Finding, members []int) Group {
@@ -115,13 +115,13 @@ func newGroup(all []Finding, members []int) Group {
 	}
 	g.NotAffected, _ = g.sharedText(all, func(f *Finding) string { return f.NotAffected })
 	g.Outlook, _ = g.sharedText(all, func(f *Finding) string { return f.Outlook })
-	for i := range first.Ways {
-		when, sameCase := g.sharedText(all, func(f *Finding) string { return f.Ways[i].Case })
-		advice, sameAdvice := g.sharedText(all, func(f *Finding) string { return f.Ways[i].Advice })
-		command, sameCommand := g.sharedText(all, func(f *Finding) string { return f.Ways[i].Command })
+	for i := range first.Remedies {
+		when, sameCase := g.sharedText(all, func(f *Finding) string { return f.Remedies[i].Case })
+		advice, sameAdvice := g.sharedText(all, func(f *Finding) string { return f.Remedies[i].Advice })
+		command, sameCommand := g.sharedText(all, func(f *Finding) string { return f.Remedies[i].Command })
 		if sameCase && sameAdvice && sameCommand {
-			g.Ways = append(g.Ways, Way{Case: when, Advice: advice, Command: command})
-			g.sharedWays = append(g.sharedWays, i)
+			g.Remedies = append(g.Remedies, Remedy{Case: when, Advice: advice, Command: command})
+			g.sharedRemedies = append(g.sharedRemedies, i)
 		}
 	}
 	return g

@@ -63,7 +63,7 @@ func TestClusterComesFirstWithinEachSeverity(t *testing.T) {
 
 func TestOnlyManySimilarFindingsAreGrouped(t *testing.T) {
 	mixed := outage(time.Hour, banks(6)...)
-	mixed[1].Ways[0].Case = "It hangs or is overloaded"
+	mixed[1].Remedies[0].Case = "It hangs or is overloaded"
 	mixed[5].Severity = Warning
 	for want, all := range map[string][]Finding{
 		"service_silent bank-0, service_silent bank-1, service_silent bank-2, node_down n3":     outage(time.Hour, banks(minGroup-1)...),
@@ -81,14 +81,14 @@ func TestSharedAdviceIsEachMembersOwn(t *testing.T) {
 	// The first three names also occur in the advice as ordinary words or letters.
 	all := outage(time.Hour, "service", "it", "a", "bank-1", "bank-10")
 	g := Arrange(all)[0]
-	if len(g.Members) != 5 || len(g.Ways) != len(all[0].Ways) || g.Ways[0].Command != "assent service wake SERVICE" {
+	if len(g.Members) != 5 || len(g.Remedies) != len(all[0].Remedies) || g.Remedies[0].Command != "assent service wake SERVICE" {
 		t.Fatalf("the five services do not share all remedies: %+v", g)
 	}
 	for _, m := range g.Members {
 		f := &all[m]
 		shared, own := []string{g.NotAffected, g.Outlook}, []string{f.NotAffected, f.Outlook}
-		for i, w := range f.Ways {
-			shared, own = append(shared, g.Ways[i].Case, g.Ways[i].Advice, g.Ways[i].Command), append(own, w.Case, w.Advice, w.Command)
+		for i, r := range f.Remedies {
+			shared, own = append(shared, g.Remedies[i].Case, g.Remedies[i].Advice, g.Remedies[i].Command), append(own, r.Case, r.Advice, r.Command)
 		}
 		for i := range shared {
 			if got := strings.ReplaceAll(shared[i], g.Placeholder, f.Subject); got != own[i] {
@@ -101,23 +101,23 @@ func TestSharedAdviceIsEachMembersOwn(t *testing.T) {
 func TestAdviceThatDiffersIsNotShared(t *testing.T) {
 	all := outage(time.Hour, banks(minGroup)...)
 	all[2].Outlook = needsOperator
-	all[3].Ways[0].Command = "assent service wake bank-0" // names another member
+	all[3].Remedies[0].Command = "assent service wake bank-0" // names another member
 	for i := range minGroup {
-		all[i].Ways = append(all[i].Ways,
-			Way{Case: "It lacks a setting", Advice: "Set SERVICE."}, // would be taken for the placeholder
-			Way{Case: all[i].Subject + " should not wait", Advice: "Upgrade it."})
+		all[i].Remedies = append(all[i].Remedies,
+			Remedy{Case: "It lacks a setting", Advice: "Set SERVICE."}, // would be taken for the placeholder
+			Remedy{Case: all[i].Subject + " should not wait", Advice: "Upgrade it."})
 	}
 	g := Arrange(all)[0]
 	var cases []string
-	for i, w := range all[0].Ways {
-		if g.SharesWay(i) {
-			cases = append(cases, w.Case)
+	for i, r := range all[0].Remedies {
+		if g.SharesRemedy(i) {
+			cases = append(cases, r.Case)
 		}
 	}
 	if want := []string{"It has moved", "It is permanently gone", "bank-0 should not wait"}; !slices.Equal(cases, want) {
 		t.Fatalf("the shared remedies are %q, want %q", cases, want)
 	}
-	if g.Outlook != "" || g.NotAffected == "" || g.Ways[2].Condition() != "If SERVICE should not wait" {
+	if g.Outlook != "" || g.NotAffected == "" || g.Remedies[2].Condition() != "If SERVICE should not wait" {
 		t.Errorf("group = %+v", g)
 	}
 }

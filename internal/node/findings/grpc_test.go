@@ -16,8 +16,8 @@ func TestGRPCErrorsHaveTheirOwnRemedies(t *testing.T) {
 		"behind the proxy":   "gRPC status 14 (UNAVAILABLE): 502",
 		"--calls-per-second": "gRPC status 8 (RESOURCE_EXHAUSTED)",
 	} {
-		if ways := remedies(&wire.Service{}, "", lastError); len(ways) == 0 || !strings.Contains(ways[0].Advice+ways[0].Command, want) {
-			t.Errorf("%s: got %+v, want %q", lastError, ways, want)
+		if remedies := remediesFor(&wire.Service{}, "", lastError); len(remedies) == 0 || !strings.Contains(remedies[0].Advice+remedies[0].Command, want) {
+			t.Errorf("%s: got %+v, want %q", lastError, remedies, want)
 		}
 	}
 }

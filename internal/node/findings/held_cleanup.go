@@ -22,18 +22,18 @@ func (s *Snapshot) cleanupsHeld() (all []Finding) {
 	for i := range s.Services {
 		v := &s.Services[i]
 		held := &v.Health.Cleanup
-		if held.Behind < cleanupHeldAge {
+		if held.Lag < cleanupHeldAge {
 			continue
 		}
 		growth := fmt.Sprintf("%s keeps about %s that it no longer needs, and adds about %d a day.",
 			v.Name, count(held.Records, "record"), held.RecordsPerDay)
 		f := Finding{
 			Kind: CleanupHeld, Severity: Notice, Subject: v.Name,
-			Cause:       fmt.Sprintf("Transaction %s has held back the clean-up of %s for %s", held.Transaction, v.Name, Span(held.Behind)),
+			Cause:       fmt.Sprintf("Transaction %s has held back the clean-up of %s for %s", held.Transaction, v.Name, FormatDuration(held.Lag)),
 			Affected:    []Affected{{Text: growth}},
 			NotAffected: "No transaction waits for the clean-up.",
 			Outlook:     "The records are deleted once that transaction's work has ended.",
-			Ways:        heldCleanupRemedies(v),
+			Remedies:    heldCleanupRemedies(v),
 		}
 		if held.Records >= manyHeldRecords || v.Broker != "" && held.Records >= manyHeldMarkers {
 			f.Severity = Warning
@@ -43,9 +43,9 @@ func (s *Snapshot) cleanupsHeld() (all []Finding) {
 	return all
 }
 
-func heldCleanupRemedies(v *wire.Service) []Way {
+func heldCleanupRemedies(v *wire.Service) []Remedy {
 	held := &v.Health.Cleanup
-	inspect := Way{
+	inspect := Remedy{
 		Case: "It has unfinished work at " + held.WaitsAt, Advice: "Find out what it waits for. Unless that is a delay, fix the cause.",
 		Command: "assent txn get " + held.Transaction, Action: ShowTransaction, Target: held.Transaction,
 	}
@@ -53,13 +53,13 @@ func heldCleanupRemedies(v *wire.Service) []Way {
 		inspect.Case, inspect.Advice = "It is still open", "It may yet call any service. Let its client or its check end it."
 	}
 	if held.WaitsAt == "" || held.WaitsAt == v.Name || v.OwnWatermark {
-		return []Way{inspect}
+		return []Remedy{inspect}
 	}
 	advice := "A service without an SDK can register with own_watermark."
 	if mayHaveAgent(v) {
 		advice = "Upgrade the agent or SDK of all its instances, and remove those that have stopped. " + advice
 	}
-	return []Way{inspect, {
+	return []Remedy{inspect, {
 		Case:    v.Name + " should not wait for other services",
 		Advice:  advice,
 		Command: "assent service get " + v.Name, Action: ShowService, Target: v.Name,

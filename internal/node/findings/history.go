@@ -60,7 +60,7 @@ func keysSlow(v *wire.Vitals) []Finding {
 			v.Name, formatBytes(uint64(a.FilterBytes)), formatBytes(uint64(a.FilterBytesNeeded))),
 		Affected:    []Affected{{Text: "While it leads, each request with a new key reads many files of the history."}},
 		NotAffected: "Every key is still found.", Outlook: needsOperator,
-		Ways: []Way{
+		Remedies: []Remedy{
 			{Case: "The node can get more memory", Advice: "Raise its limit by eight times what is missing, and restart it."},
 			{Case: "Keys need not be kept so long", Advice: "Lower --history or --history-bytes, and restart the node."},
 		},
@@ -75,10 +75,10 @@ func (s *Snapshot) keysShort(v *wire.Vitals) []Finding {
 	}
 	f := Finding{
 		Kind: KeysShort, Severity: Warning, Subject: v.Name,
-		Cause:       fmt.Sprintf("Node %s knows only the idempotency keys of the last %s", v.Name, Span(kept)),
+		Cause:       fmt.Sprintf("Node %s knows only the idempotency keys of the last %s", v.Name, FormatDuration(kept)),
 		Affected:    []Affected{{Text: "While it leads, a request that repeats an older key under a new id runs again."}},
 		NotAffected: "No id runs twice.", Outlook: "This clears once its history is complete for a day.",
-		Ways: []Way{
+		Remedies: []Remedy{
 			{Case: "The history is off, short or full", Advice: "Set --history to at least 24h, and raise --history-bytes to match."},
 			{
 				Case:    "The cluster was restored, or has lost records",
@@ -116,7 +116,7 @@ func historyFailed(v *wire.Vitals) []Finding {
 	case a.Failure != "":
 		f.Cause, f.Outlook = "Node "+v.Name+" cannot write its history", "This clears once the disk takes writes again."
 		f.Affected = []Affected{{Text: "It does not archive ended transactions: " + a.Failure + "."}}
-		f.Ways = []Way{
+		f.Remedies = []Remedy{
 			{
 				Case:   "The disk is full or failing",
 				Advice: "Free up space, or replace the disk. The node then fetches what it missed from other nodes.",
@@ -126,7 +126,7 @@ func historyFailed(v *wire.Vitals) []Finding {
 		f.Cause, f.Outlook = "Node "+v.Name+" found a damaged file in its history",
 			"This clears when the file that was set aside expires or is deleted."
 		f.Affected = []Affected{{Text: "The intact records were kept. Lost ones are fetched from other nodes, if any have them."}}
-		f.Ways = []Way{{Case: "The disk may be failing", Advice: "Check it, then delete " + a.Damaged + "."}}
+		f.Remedies = []Remedy{{Case: "The disk may be failing", Advice: "Check it, then delete " + a.Damaged + "."}}
 	default:
 		return nil
 	}
@@ -146,7 +146,7 @@ func historyGap(v *wire.Vitals) []Finding {
 		Cause:       fmt.Sprintf("The history of node %s lacks %s", v.Name, count(missing, "transaction")),
 		Affected:    []Affected{{Text: "While it leads their shard, searches miss them, and retries of them get ID_EXPIRED."}},
 		NotAffected: historyNotAffected, Outlook: "This clears when the node has fetched them from other nodes.",
-		Ways: []Way{{Case: "You need the times of the gaps", Advice: "List them for every node.", Command: "assent history status"}},
+		Remedies: []Remedy{{Case: "You need the times of the gaps", Advice: "List them for every node.", Command: "assent history status"}},
 	}
 	if !refilling {
 		f.Outlook = "Some cannot be fetched from any node. This clears when they would have expired."
@@ -163,10 +163,10 @@ func (s *Snapshot) historyShort(v *wire.Vitals) []Finding {
 		Kind: HistoryShort, Severity: Notice, Subject: v.Name,
 		Cause: fmt.Sprintf("The history of node %s goes back only %s", v.Name, s.age(a.Oldest)),
 		Affected: []Affected{
-			{Text: fmt.Sprintf("Older transactions were deleted for lack of space, although --history is %s.", Span(a.MaxAge))},
+			{Text: fmt.Sprintf("Older transactions were deleted for lack of space, although --history is %s.", FormatDuration(a.MaxAge))},
 		},
 		NotAffected: historyNotAffected, Outlook: "This lasts as long as the load does.",
-		Ways: []Way{
+		Remedies: []Remedy{
 			{Case: "The disk has room", Advice: "Raise --history-bytes, which is " + formatBytes(a.MaxBytes) + "."},
 			{Case: "Records can be kept elsewhere", Advice: "Export them regularly.", Command: "assent history export --cursor-file FILE"},
 		},

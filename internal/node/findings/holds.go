@@ -6,12 +6,12 @@ import "github.com/assent-tx/assent/internal/protocol/wire"
 func (s *Snapshot) holdsOverdue() (all []Finding) {
 	for _, o := range s.listedByServices(func(v *wire.Vitals) []wire.DisabledOperations { return v.OverdueHolds }) {
 		all = append(all, Finding{
-			Kind: HoldOverdue, Severity: Warning, Subject: o.Service, Said: o.Error,
+			Kind: HoldOverdue, Severity: Warning, Subject: o.Service, LastError: o.Error,
 			Cause:       o.Service + " has holds that have not been returned in time, or cannot be",
 			Affected:    []Affected{{Text: "What they hold of " + joinNames(o.Names) + " is not available to others."}},
 			NotAffected: "Other holds, and all transactions.",
 			Outlook:     "The agent keeps trying, at least every 5 minutes.",
-			Ways: []Way{
+			Remedies: []Remedy{
 				{
 					Case: "The database rejects the return",
 					Advice: "The column failure of assent_change.hold (on MySQL, assent_v1_hold) has each cause. " +
@@ -33,12 +33,12 @@ func (s *Snapshot) holdsOverdue() (all []Finding) {
 func (s *Snapshot) holdsRowless() (all []Finding) {
 	for _, r := range s.listedByServices(func(v *wire.Vitals) []wire.DisabledOperations { return v.RowlessHolds }) {
 		all = append(all, Finding{
-			Kind: HoldRowMissing, Severity: Notice, Subject: r.Service, Said: r.Error,
+			Kind: HoldRowMissing, Severity: Notice, Subject: r.Service, LastError: r.Error,
 			Cause:       r.Service + " has expired holds whose rows are missing",
 			Affected:    []Affected{{Text: "Some holds of " + joinNames(r.Names) + " have no row to return to."}},
 			NotAffected: "Other holds, and all transactions.",
 			Outlook:     "The agent returns a hold if its row reappears within a day, and otherwise drops the hold.",
-			Ways: []Way{
+			Remedies: []Remedy{
 				{Case: "You have deleted the row on purpose", Advice: "Do nothing, or delete its holds if a new row will get its key."},
 				{Case: "The row was deleted by mistake", Advice: "Restore the row within a day."},
 				{

@@ -39,8 +39,8 @@ func (s *Snapshot) absorbCallFailures(node *Finding, services []string, all []Fi
 			continue
 		}
 		if f.Kind == ServiceSilent && !respondsWithErrors(&s.service(f.Subject).Health) { // only a sample of the services is probed
-			hint := Way{Case: "It is healthy", Advice: "Repair node " + node.Subject + ", which cannot connect to other services either."}
-			f.Ways = append([]Way{hint}, f.Ways...)
+			hint := Remedy{Case: "It is healthy", Advice: "Repair node " + node.Subject + ", which cannot connect to other services either."}
+			f.Remedies = append([]Remedy{hint}, f.Remedies...)
 		}
 		others = append(others, f)
 	}
@@ -58,9 +58,9 @@ func (s *Snapshot) nodeImpaired(m *wire.Member, impairment *wire.Impairment) Fin
 		services := joinNames(impairment.Services)
 		f.Cause = "Node " + node + " cannot connect to " + services + ", although another node can"
 		f.Affected = append(f.Affected, Affected{Text: "On any shard that it leads, calls to " + services + " fail."})
-		f.Ways = append(f.Ways,
-			Way{Case: "Its network or settings differ", Advice: "Check its routes, firewall, DNS, proxy and CAs. Its log has the error."},
-			Way{
+		f.Remedies = append(f.Remedies,
+			Remedy{Case: "Its network or settings differ", Advice: "Check its routes, firewall, DNS, proxy and CAs. Its log has the error."},
+			Remedy{
 				Case: "The service accepts only some nodes", Advice: "Register an address that every node may connect to.",
 				Command: "assent service get " + impairment.Services[0], Action: ShowService, Target: impairment.Services[0],
 			})
@@ -68,12 +68,13 @@ func (s *Snapshot) nodeImpaired(m *wire.Member, impairment *wire.Impairment) Fin
 	if impairment.Isolated {
 		f.Cause = "Other nodes cannot connect to node " + node + ", although it is running"
 		f.Affected = append(f.Affected, Affected{Text: "It receives neither forwarded requests nor the logs of other leaders."})
-		f.Ways = append(f.Ways, showClusterRemedy("Its peer port is blocked", "Check its firewall, peer certificate and advertised address."))
+		f.Remedies = append(f.Remedies,
+			showClusterRemedy("Its peer port is blocked", "Check its firewall, peer certificate and advertised address."))
 	}
 	if s.leads(m.ID) {
 		f.Severity, f.NotAffected = Critical, "No decision is lost."
 		f.Outlook = "It still leads, and hands over as soon as a better voter is available."
-		f.Ways = append(f.Ways,
+		f.Remedies = append(f.Remedies,
 			showClusterRemedy("It keeps leading", "Look for voters that are down, drained, low on disk space or impaired too."))
 	}
 	return f
@@ -84,7 +85,7 @@ func (s *Snapshot) onlyIsolatedNodesMissing() bool {
 	unexplained := func(m wire.Member) bool {
 		v := s.vitalsOf(m.ID)
 		isolated := v.Impairment != nil && v.Impairment.Isolated
-		return m.State == wire.MemberUp && !v.Answered && !isolated
+		return m.State == wire.MemberUp && !v.Responded && !isolated
 	}
 	return slices.Equal(s.Missing, []string{"vitals"}) && !slices.ContainsFunc(s.Cluster.Members, unexplained)
 }

@@ -91,12 +91,12 @@ func (s *Snapshot) instancesFailing(v *wire.Service) []Finding {
 	}
 	n := len(names)
 	f := Finding{
-		Kind: InstanceFailing, Severity: Warning, Subject: v.Name, Since: first.Health.FailingSince, Said: first.Health.LastError,
+		Kind: InstanceFailing, Severity: Warning, Subject: v.Name, Since: first.Health.FailingSince, LastError: first.Health.LastError,
 		Cause: fmt.Sprintf("%d of %s of %s %s been failing for %s",
 			n, count(len(v.Instances), "instance"), v.Name, plural(n, "has", "have"), s.age(first.Health.FailingSince)),
 		Affected: []Affected{{Text: "Calls to " + plural(n, "instance ", "instances ") + joinNames(names) + " fail."}},
 		Outlook:  "An instance stays registered while it renews, or if it is the nameless one or the last.",
-		Ways: []Way{
+		Remedies: []Remedy{
 			{
 				Case:    "It is running",
 				Advice:  "Check its log, and that the nodes can reach the address that it registers.",
@@ -105,20 +105,20 @@ func (s *Snapshot) instancesFailing(v *wire.Service) []Finding {
 			goneInstanceRemedy(v, first),
 		},
 	}
-	cause := wire.CauseOf(first.Health.LastCause, f.Said)
+	cause := wire.CauseOf(first.Health.LastCause, f.LastError)
 	if cause == failure.Unavailable {
 		f.Outlook = "This clears when a call or a probe of the instance succeeds."
-		f.Ways[0] = Way{
+		f.Remedies[0] = Remedy{
 			Case:    "It cannot use its server",
 			Advice:  "Fix the cause that the last error names.",
 			Command: "assent service get " + v.Name,
 		}
 	}
 	if needed && mayHaveAgent(v) && cause.Public() == "" {
-		f.Ways = slices.Insert(f.Ways, 1, restartWithConfig)
+		f.Remedies = slices.Insert(f.Remedies, 1, restartWithConfig)
 	}
-	if cause == failure.OutcomeRequired || cause == failure.BodyUndescribed || wire.ParseServerProblem(f.Said) != 0 {
-		f.Ways = append(remedies(v, cause, f.Said), f.Ways...)
+	if cause == failure.OutcomeRequired || cause == failure.BodyUndescribed || wire.ParseServerProblem(f.LastError) != 0 {
+		f.Remedies = append(remediesFor(v, cause, f.LastError), f.Remedies...)
 	}
 	if s.mayBeScaledToZero(v) {
 		f.Severity, f.Outlook = Notice, "This is expected if the service was scaled to zero. No transaction is waiting for it."
@@ -130,7 +130,7 @@ func (s *Snapshot) instancesFailing(v *wire.Service) []Finding {
 }
 
 // oldInstanceRemedies explains why the last error of a service with several instances may name an unexpected address.
-func oldInstanceRemedies(v *wire.Service) []Way {
+func oldInstanceRemedies(v *wire.Service) []Remedy {
 	if len(v.Instances) < 2 {
 		return nil
 	}
@@ -138,7 +138,7 @@ func oldInstanceRemedies(v *wire.Service) []Way {
 	for i := range v.Instances {
 		names = append(names, v.Instances[i].Name)
 	}
-	return []Way{{
+	return []Remedy{{
 		Case: "The last error names an old address",
 		Advice: "Check the other instances too: calls go to " + joinNames(names) + ". " +
 			"An instance that has stopped may stay registered for a while.",
@@ -147,8 +147,8 @@ func oldInstanceRemedies(v *wire.Service) []Way {
 }
 
 // goneInstanceRemedy advises removing an instance only if the coordinator would accept that.
-func goneInstanceRemedy(v *wire.Service, instance *wire.Instance) Way {
-	w := Way{Case: "It is permanently gone", Action: ShowService, Target: v.Name}
+func goneInstanceRemedy(v *wire.Service, instance *wire.Instance) Remedy {
+	w := Remedy{Case: "It is permanently gone", Action: ShowService, Target: v.Name}
 	switch {
 	case len(v.Instances) == 1:
 		w.Advice, w.Command = "Start another instance. If the service is no longer needed, delete it.", "assent service delete "+v.Name
@@ -184,7 +184,7 @@ func (s *Snapshot) operationsPending(v *wire.Service) []Finding {
 		},
 		NotAffected: "Isolation is preserved.",
 		Outlook:     "This clears when every shard knows the version, and the transactions that began under earlier ones have ended.",
-		Ways: []Way{
+		Remedies: []Remedy{
 			{
 				Case:    "An old transaction is still open",
 				Advice:  "Let it end, or roll it back.",

@@ -54,11 +54,11 @@ func TestInstancesAreReportedSoonOnlyIfAnOrderOrAFailoverNeedsThem(t *testing.T)
 		"the other agents died":      {InstanceFailing, "--config", []change{fail("refused", 1, 2), inside, dropped}},
 		"the other agents left":      {AgentDown, "agents-seen/bank", []change{alone, dropped}},
 		"they have just left":        {"notice " + AgentDown, "", []change{alone, dropped, func(s *Snapshot) { s.Vitals[1].Started = now }}},
-		"their node is restarting":   {"", "", []change{alone, func(s *Snapshot) { s.Vitals[1].Answered = false }}},
+		"their node is restarting":   {"", "", []change{alone, func(s *Snapshot) { s.Vitals[1].Responded = false }}},
 		"one is starting":            {"", "", []change{alone, func(s *Snapshot) { s.Vitals[1].AgentsDown = []wire.AgentDown{{Service: "bank"}} }}},
 		"there is only one node":     {"", "", []change{alone, func(s *Snapshot) { s.Vitals = s.Vitals[:1] }}},
 	} {
-		s := &Snapshot{At: now, Vitals: []wire.Vitals{{Answered: true}, {Answered: true}, {Answered: true}}}
+		s := &Snapshot{At: now, Vitals: []wire.Vitals{{Responded: true}, {Responded: true}, {Responded: true}}}
 		s.Services = []wire.Service{{Instances: []wire.Instance{{Name: "a"}, {Name: "b"}, {Name: "c"}}}}
 		s.Services[0].Name, s.Services[0].Identity = "bank", "5c1f"
 		for _, apply := range c.changes {
@@ -71,8 +71,8 @@ func TestInstancesAreReportedSoonOnlyIfAnOrderOrAFailoverNeedsThem(t *testing.T)
 				kinds += "notice "
 			}
 			kinds += f.Kind
-			for _, w := range f.Ways {
-				advice += w.Advice
+			for _, r := range f.Remedies {
+				advice += r.Advice
 			}
 		}
 		if kinds != c.want || !strings.Contains(advice, c.advice) {

@@ -30,11 +30,12 @@ func (s *Snapshot) voterLagging(m *wire.Member) []Finding {
 	node := s.nodeArgument(m.ID, m.Name)
 	f := Finding{
 		Kind: VoterLagging, Severity: Warning, Subject: node, Since: s.At.Add(-longest),
-		Cause:       "Node " + node + " is " + Span(longest) + " behind in " + plural(len(shards), "shard ", "shards ") + joinNames(shards),
+		Cause: "Node " + node + " is " + FormatDuration(longest) + " behind in " +
+			plural(len(shards), "shard ", "shards ") + joinNames(shards),
 		Affected:    []Affected{{Text: count(len(shards), "shard") + plural(len(shards), " is", " are") + " missing a current replica."}},
 		NotAffected: "No decision is lost.",
 		Outlook:     "It catches up automatically if its network and its disk are faster than the log grows.",
-		Ways: []Way{
+		Remedies: []Remedy{
 			showClusterRemedy("It has just returned or joined", "Wait until it has caught up before you stop another node."),
 			{Case: "The lag keeps growing", Advice: "Check its disk, its CPU and its link to the leader. Give it more, or reduce the load."},
 		},

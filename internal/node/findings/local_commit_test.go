@@ -9,7 +9,7 @@ import (
 )
 
 func TestPendingLocalCommitBecomesAFindingWithItsRemedy(t *testing.T) {
-	for lastError, remedy := range map[string]string{wire.LocalStillOpen: "end its session", "status 500": "settle t 2 OUTCOME --force"} {
+	for lastError, want := range map[string]string{wire.LocalStillOpen: "end its session", "status 500": "settle t 2 OUTCOME --force"} {
 		pending := wire.Transaction{ID: "t", State: "preparing", AwaitsLocalCommit: true, Branches: []wire.Branch{
 			{ID: "1", Service: "bank"}, {ID: "2", Service: "shop", Action: "check", When: "check", LastError: lastError},
 		}}
@@ -22,8 +22,8 @@ func TestPendingLocalCommitBecomesAFindingWithItsRemedy(t *testing.T) {
 		}
 		s.At = s.At.Add(checkFailureAge)
 		f := s.checksFailing()[0]
-		if way := f.Ways[len(f.Ways)-1]; !strings.Contains(way.Advice+way.Command, remedy) || f.Affected[0].Filter.State != "preparing" {
-			t.Errorf("%s: finding = %+v, want the remedy %q for preparing transactions", lastError, f, remedy)
+		if remedy := f.Remedies[len(f.Remedies)-1]; !strings.Contains(remedy.Advice+remedy.Command, want) || f.Affected[0].Filter.State != "preparing" {
+			t.Errorf("%s: finding = %+v, want the remedy %q for preparing transactions", lastError, f, want)
 		}
 	}
 }
@@ -36,7 +36,7 @@ func TestALocalCommitThatWaitsForItsAgentCountsOnce(t *testing.T) {
 	s.Services[0].Name, s.Services[0].Health = "shop", wire.ServiceHealth{Failures: minFailures}
 	s.Services[0].Actions = []wire.Action{{Name: "check"}}
 	s.checks, s.samples = map[string]wire.TransactionPage{"shop": page}, map[string]wire.TransactionPage{"shop": page}
-	if all := s.serviceFindings(&waits{}); len(all) != 1 || all[0].HeldUp() != 1 {
+	if all := s.serviceFindings(&waits{}); len(all) != 1 || all[0].TotalAffected() != 1 {
 		t.Errorf("findings = %+v, want one that affects one transaction", all)
 	}
 }
@@ -50,7 +50,7 @@ func TestServiceWithoutItsCheckNeedsACurrentAgent(t *testing.T) {
 		s.Services[0].Name, s.Services[0].Health = "shop", wire.ServiceHealth{FailingChecks: 1, Failures: failures}
 		s.checks = map[string]wire.TransactionPage{"shop": {Transactions: []wire.Transaction{pending}}}
 		all := append(s.checksFailing(), s.serviceFindings(&waits{})...)
-		if len(all) != 1 || !strings.Contains(all[0].Ways[0].Advice, "current agent") {
+		if len(all) != 1 || !strings.Contains(all[0].Remedies[0].Advice, "current agent") {
 			t.Errorf("after %d failures: findings = %+v", failures, all)
 		}
 	}

@@ -10,13 +10,13 @@ import (
 func (s *Snapshot) localCommitsOff() (all []Finding) {
 	for _, off := range s.listedByServices(func(v *wire.Vitals) []wire.DisabledOperations { return v.LocalCommitsOff }) {
 		f := Finding{
-			Kind: LocalCommitsOff, Severity: Warning, Subject: off.Service, Said: off.Error, Outlook: needsOperator,
+			Kind: LocalCommitsOff, Severity: Warning, Subject: off.Service, LastError: off.Error, Outlook: needsOperator,
 			Cause: "Local commits are off at " + count(off.Count, "instance") + " of " + off.Service + ", whose database has had some",
 			Affected: []Affected{{
 				Text: "Transactions with decided_by depend on the instances other than " + joinNames(off.Names) + ". Do not restart those.",
 			}},
 			NotAffected: "Transactions that " + off.Service + " does not decide.",
-			Ways: []Way{
+			Remedies: []Remedy{
 				{Case: "The application uses decided_by", Advice: "Do what the error says, and then restart the agent."},
 				{
 					Case:   "It has stopped using decided_by",

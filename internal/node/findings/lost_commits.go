@@ -41,7 +41,7 @@ func commitsLost(p *wire.DatabaseProblem) Finding {
 			"Other databases may have lost them too."}},
 		NotAffected: "New transactions continue.",
 		Outlook:     "Assent cannot repeat the work. The list stays until you resolve it.",
-		Ways:        []Way{followRecoveryList},
+		Remedies:    []Remedy{followRecoveryList},
 	}
 	if p.Aborted > p.Unknown {
 		f.addWrongAborts(p)
@@ -88,7 +88,7 @@ func serviceSplit(p *wire.DatabaseProblem) Finding {
 		Cause:    fmt.Sprintf("The instances of %s write to %d different database servers", p.Service, len(p.Servers)),
 		Affected: []Affected{{Text: "Each commit reaches only one of the servers."}},
 		Outlook:  "Once one server remains, Assent lists the commits that it lacks.",
-		Ways: []Way{{
+		Remedies: []Remedy{{
 			Case: "One is a copy or a former primary", Command: "assent service get " + p.Service,
 			Advice: "Stop the instances that use the wrong server, or correct their DSN.",
 		}},
@@ -101,11 +101,11 @@ func serviceSplit(p *wire.DatabaseProblem) Finding {
 
 func (s *Snapshot) verifyFailing(e wire.SweepError) Finding {
 	return Finding{
-		Kind: SweepFailing, Severity: Warning, Subject: e.Service, Since: e.Since, Said: e.Error,
+		Kind: SweepFailing, Severity: Warning, Subject: e.Service, Since: e.Since, LastError: e.Error,
 		Cause:       "The database of " + e.Service + " could not be verified for " + s.age(e.Since),
 		Affected:    []Affected{{Text: "If its server has changed, lost commits are not reported, and old outcome rows are not deleted."}},
 		NotAffected: "Transactions do not depend on the verification.", Outlook: "Assent keeps retrying.",
-		Ways: []Way{{
+		Remedies: []Remedy{{
 			Case: "The verification fails", Command: "assent service verify " + e.Service,
 			Advice: "Check that the service is running and that its http.status URL is correct. Then verify it again.",
 		}},

@@ -47,7 +47,7 @@ func memoryLow(v *wire.Vitals) []Finding {
 				size(use.Outbox), size(use.Open), size(use.Retained)),
 		},
 	}
-	f.Ways = []Way{
+	f.Remedies = []Remedy{
 		{Case: "A service is down or slow", Advice: "Find the one with the backlog, and repair it.", Command: "assent service list"},
 		{
 			Case:   "The load has increased",
@@ -55,7 +55,7 @@ func memoryLow(v *wire.Vitals) []Finding {
 		},
 	}
 	if v.History != nil && v.History.Off && v.History.KeysInUse {
-		f.Ways = append(f.Ways, Way{
+		f.Remedies = append(f.Remedies, Remedy{
 			Case:   "Outcomes are retained for their idempotency keys",
 			Advice: "Enable --history, so that they can move to disk.",
 		})

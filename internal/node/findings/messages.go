@@ -24,7 +24,7 @@ func (s *Snapshot) messagesFailing(v *wire.Service) []Finding {
 		return nil
 	}
 	f := Finding{
-		Kind: MessageFailing, Severity: Warning, Subject: name, Since: h.MessagesFailingSince, Said: h.MessageError,
+		Kind: MessageFailing, Severity: Warning, Subject: name, Since: h.MessagesFailingSince, LastError: h.MessageError,
 		Cause:       count(h.FailingMessages, "message") + " to " + name + plural(h.FailingMessages, " keeps", " keep") + " failing",
 		Affected:    append([]Affected{failingMessages(v)}, queuedMessages(v)...),
 		NotAffected: "Their transactions are committed and hold no locks.",
@@ -34,7 +34,7 @@ func (s *Snapshot) messagesFailing(v *wire.Service) []Finding {
 	if cause == failure.RecordExpired {
 		f.Cause += ": it no longer knows whether it had " + plural(h.FailingMessages, "it", "them") + " before a restore"
 		f.Outlook = "Retrying does not help."
-		f.Ways = []Way{
+		f.Remedies = []Remedy{
 			{
 				Case:    "A duplicate does less harm than a loss",
 				Advice:  "Publish them all. This needs a Kafka agent.",
@@ -54,15 +54,15 @@ func (s *Snapshot) messagesFailing(v *wire.Service) []Finding {
 			f.Severity = Notice
 		}
 	}
-	f.Ways = append(remedies(v, cause, h.MessageError),
-		Way{
+	f.Remedies = append(remediesFor(v, cause, h.MessageError),
+		Remedy{
 			Case:    "The service can be fixed",
 			Advice:  "Fix it, then retry the message.",
 			Command: "assent txn list --service " + name + " --state failing",
 			Action:  ShowMessages,
 			Target:  name,
 		},
-		Way{
+		Remedy{
 			Case:    "It can never succeed",
 			Advice:  "Drop the message." + freesQueue(v),
 			Command: "assent txn settle ID BRANCH undone --reason TEXT",
@@ -91,7 +91,7 @@ func outboxFilling(v *wire.Service) []Finding {
 		},
 		NotAffected: "Transactions without a message to " + name + " continue.",
 		Outlook:     "When it is full, transactions that add to it are rejected with OUTBOX_FULL.",
-		Ways: []Way{
+		Remedies: []Remedy{
 			{
 				Case:    "Messages are not being delivered",
 				Advice:  "See why the oldest ones wait.",
@@ -160,7 +160,7 @@ func brokerUnconfirmed(v *wire.Service) []Finding {
 		Cause:    "An agent of " + v.Name + " has not registered with its broker, " + v.Broker,
 		Affected: []Affected{{Text: "Messages may go to another broker."}},
 		Outlook:  "This clears when every registered agent names that broker.",
-		Ways: []Way{
+		Remedies: []Remedy{
 			{Case: "The broker was just accepted", Advice: "Start its agent. If the name is wrong, the agent prints the command that corrects it."},
 			{
 				Case:    "An agent is older, or may not read its broker's id",

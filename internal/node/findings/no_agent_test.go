@@ -20,8 +20,8 @@ func TestAdviceAboutAgentsNeedsAServiceThatMayHaveOne(t *testing.T) {
 		all := append(s.instancesFailing(&w.a), s.orphans("a", &wire.Vitals{}))
 		w.silent(time.Hour)
 		for _, f := range append(all, s.failing(ServiceSilent, &w.a, &waits{})) {
-			if strings.Contains(fmt.Sprint(f.Ways), "agent") != want {
-				t.Errorf("%s with the identity %q: %v", f.Kind, identity, f.Ways)
+			if strings.Contains(fmt.Sprint(f.Remedies), "agent") != want {
+				t.Errorf("%s with the identity %q: %v", f.Kind, identity, f.Remedies)
 			}
 		}
 	}

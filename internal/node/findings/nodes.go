@@ -36,11 +36,11 @@ func (s *Snapshot) logSlow(v *wire.Vitals) []Finding {
 		Affected:    []Affected{{Text: "Transactions that wait for its disk take longer, and hold their locks longer."}},
 		NotAffected: "No decision is lost.",
 		Outlook:     "This clears once the disk keeps up again.",
-		Ways:        []Way{{Case: "The disk is busy", Advice: "Move other work off it, or give the node a faster one."}},
+		Remedies:    []Remedy{{Case: "The disk is busy", Advice: "Move other work off it, or give the node a faster one."}},
 	}
 	if len(s.Cluster.Members) > 1 {
 		node := s.nodeArgument(v.Member, v.Name)
-		f.Ways = append(f.Ways, Way{
+		f.Remedies = append(f.Remedies, Remedy{
 			Case:    "Other nodes are faster",
 			Advice:  "Move leadership to them.",
 			Command: "assent cluster drain " + node,
@@ -60,7 +60,7 @@ func diskLow(v *wire.Vitals) []Finding {
 		Kind: DiskLow, Severity: Warning, Subject: v.Name, Cause: "Node " + v.Name + " is running out of disk space", Outlook: needsOperator,
 		Affected:    []Affected{{Text: "Below " + formatBytes(d.MinFree) + " it will reject new transactions."}},
 		NotAffected: "Transactions in progress, as long as any space is left.",
-		Ways: []Way{
+		Remedies: []Remedy{
 			{Case: "The disk is filling up", Advice: "Enlarge it, or delete other files. Do not delete anything in the data directory."},
 		},
 	}
@@ -81,7 +81,7 @@ func unusableFiles(v *wire.Vitals) []Finding {
 		Kind: FileUnusable, Severity: Warning, Subject: v.Name,
 		Cause: "Node " + v.Name + " cannot use some of its configured files", Outlook: needsOperator,
 		Affected: []Affected{{Text: "Revocations and renewals in these files may not have taken effect, and the node may fail to restart."}},
-		Ways:     []Way{{Case: "A file was changed", Advice: "Correct it. No restart is needed."}},
+		Remedies: []Remedy{{Case: "A file was changed", Advice: "Correct it. No restart is needed."}},
 	}
 	for _, file := range v.Unusable {
 		f.Affected = append(f.Affected, Affected{Text: file.Flag + ": " + file.Why})
@@ -97,7 +97,7 @@ func exposedFiles(v *wire.Vitals) []Finding {
 		Kind: FileExposed, Severity: Warning, Subject: v.Name,
 		Cause:   "Every user of node " + v.Name + "'s machine can read or change a credential file",
 		Outlook: "It stays exposed until you change its permissions.", NotAffected: "The node still uses the file.",
-		Ways: []Way{
+		Remedies: []Remedy{
 			{Case: "Its permissions are too open", Advice: "Restrict them. No restart is needed.", Command: "chmod o-rw FILE"},
 			{Case: "Untrusted users have access to the machine", Advice: "Replace the credential too."},
 		},
@@ -115,12 +115,12 @@ func (s *Snapshot) backupOld() []Finding {
 		if v.Backup.After(last) {
 			last = v.Backup
 		}
-		longRunning = longRunning || v.Answered && s.At.Sub(v.Started) > maxBackupAge
+		longRunning = longRunning || v.Responded && s.At.Sub(v.Started) > maxBackupAge
 	}
 	f := Finding{
 		Kind: BackupOld, Outlook: needsOperator, NotAffected: "Transactions run normally.",
 		Affected: []Affected{{Text: "If a majority of nodes lose their disks, any data that is not backed up is lost."}},
-		Ways: []Way{
+		Remedies: []Remedy{
 			{
 				Case:    "The backup job is missing or failing",
 				Advice:  "Take a backup now, and schedule one daily.",

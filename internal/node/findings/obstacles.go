@@ -33,9 +33,9 @@ func (s *Snapshot) nodeCannotCall(m *wire.Member, obstacles []wire.Obstacle) Fin
 	var services []string
 	for _, o := range obstacles {
 		services = append(services, o.Services...)
-		f.Said, f.Since = cmp.Or(f.Said, o.Error), cmp.Or(f.Since, o.Since)
+		f.LastError, f.Since = cmp.Or(f.LastError, o.Error), cmp.Or(f.Since, o.Since)
 		consequence, remedies := describeObstacle(&o, node)
-		f.Affected, f.Ways = append(f.Affected, Affected{Text: consequence}), append(f.Ways, remedies...)
+		f.Affected, f.Remedies = append(f.Affected, Affected{Text: consequence}), append(f.Remedies, remedies...)
 	}
 	slices.Sort(services)
 	services = slices.Compact(services)
@@ -46,37 +46,37 @@ func (s *Snapshot) nodeCannotCall(m *wire.Member, obstacles []wire.Obstacle) Fin
 	case obstacles[0].Standby:
 		f.Severity, f.NotAffected = Notice, "It is drained or outside --leader-zones, so it leads only as a last resort."
 	}
-	f.Ways = append(f.Ways, Way{
+	f.Remedies = append(f.Remedies, Remedy{
 		Case: "The registration is wrong or obsolete", Advice: "Correct it, or delete the service.",
 		Command: "assent service get " + obstacles[0].Services[0], Action: ShowService, Target: obstacles[0].Services[0],
 	})
 	return f
 }
 
-func describeObstacle(o *wire.Obstacle, node string) (consequence string, remedies []Way) {
+func describeObstacle(o *wire.Obstacle, node string) (consequence string, remedies []Remedy) {
 	services := joinNames(o.Services)
 	switch o.Cause {
 	case wire.LacksCredential:
-		return "It lacks a credential for the actions of " + services + ".", []Way{{
+		return "It lacks a credential for the actions of " + services + ".", []Remedy{{
 			Case:   "The credential belongs to that host",
 			Advice: "Restart " + node + " with " + o.Flag + ", in place of any other credential of that name.",
 		}}
 	case wire.NetworkForbidden:
-		return "Its allowed networks exclude " + services + ".", []Way{{
+		return "Its allowed networks exclude " + services + ".", []Remedy{{
 			Case: "Nodes may call that address", Advice: "Restart " + node + " with " + o.Flag + " added, or a network that contains it.",
 		}}
 	case wire.OtherSigningKeys:
-		return "It has none of the other nodes' signing keys, so calls to " + services + " fail if signatures are verified there.", []Way{{
+		return "It has none of the other nodes' signing keys, so calls to " + services + " fail if signatures are verified there.", []Remedy{{
 			Case: "Its signing keys differ", Advice: "Give every node the same --signing-keys file. Only adding the flag needs a restart.",
 		}}
 	case wire.CallerRejected:
-		return "Its signature or certificate is rejected by " + services + ", unlike another node's.", []Way{{
+		return "Its signature or certificate is rejected by " + services + ", unlike another node's.", []Remedy{{
 			Case: "The service rejects it",
 			Advice: "Give " + node + " the same --signing-keys file as the other nodes, and a --participant-cert that the service accepts. " +
 				"Check its clock too.",
 		}}
 	case wire.CannotConnect:
-		return "It cannot connect to " + services + ", although another node can.", []Way{{
+		return "It cannot connect to " + services + ", although another node can.", []Remedy{{
 			Case: "Its network or settings differ",
 			Advice: "Compare the --participant-ca, --participant-cert, --participant-proxy, --allow-network, firewall and DNS of " + node +
 				" with those of the other nodes.",

@@ -11,11 +11,11 @@ import (
 func (s *Snapshot) operationsFiles() (all []Finding) {
 	for _, u := range s.listedByServices(func(v *wire.Vitals) []wire.DisabledOperations { return v.UnusableOperations }) {
 		all = append(all, Finding{
-			Kind: FileUnusable, Severity: Warning, Subject: u.Service, Said: u.Error, Outlook: needsOperator,
+			Kind: FileUnusable, Severity: Warning, Subject: u.Service, LastError: u.Error, Outlook: needsOperator,
 			Cause:       fmt.Sprintf("%s of %s cannot load the operations file", count(u.Count, "instance"), u.Service),
 			Affected:    []Affected{{Text: joinNames(u.Names) + " may fail to restart, and so may a node that runs such an agent."}},
 			NotAffected: "Transactions use the file's previous contents.",
-			Ways: []Way{
+			Remedies: []Remedy{
 				showInstancesRemedy(u.Service, "The file has a mistake", "Correct it. No restart is needed."),
 				{Case: "It needs a migration", Advice: "Apply that. The agent keeps retrying."},
 			},
@@ -31,12 +31,12 @@ func (s *Snapshot) operationsFiles() (all []Finding) {
 			Cause:    "The instances of " + d.Service + " run different statements",
 			Affected: []Affected{{Text: joinNames(d.Names) + " differ, so what an operation does can depend on the instance that gets it."}},
 			Outlook:  "This is expected during a rollout or a canary.",
-			Ways:     []Way{showInstancesRemedy(d.Service, "No rollout is in progress", "Give every instance the same operations file.")},
+			Remedies: []Remedy{showInstancesRemedy(d.Service, "No rollout is in progress", "Give every instance the same operations file.")},
 		})
 	}
 	return all
 }
 
-func showInstancesRemedy(service, when, advice string) Way {
-	return Way{Case: when, Advice: advice, Command: "assent service get " + service, Action: ShowService, Target: service}
+func showInstancesRemedy(service, when, advice string) Remedy {
+	return Remedy{Case: when, Advice: advice, Command: "assent service get " + service, Action: ShowService, Target: service}
 }

@@ -13,7 +13,7 @@ func TestUnavailableInstanceIsReportedSoonerThanADeadOne(t *testing.T) {
 	s := &Snapshot{At: time.Now()}
 	for lastError, reported := range map[string]bool{rm.Outage("cannot reach Kafka").Reason: true, "connection refused": false} {
 		v := &wire.Service{Instances: []wire.Instance{{Name: "a", Health: wire.InstanceHealth{FailingSince: s.At.Add(-time.Minute), LastError: lastError}}, {Name: "b"}}}
-		if found := s.instancesFailing(v); len(found) == 1 != reported || reported && found[0].Said != lastError {
+		if found := s.instancesFailing(v); len(found) == 1 != reported || reported && found[0].LastError != lastError {
 			t.Errorf("%q: findings = %+v, want reported = %t", lastError, found, reported)
 		}
 	}
@@ -21,10 +21,10 @@ func TestUnavailableInstanceIsReportedSoonerThanADeadOne(t *testing.T) {
 
 func TestUnavailableServiceIsReportedWithItsCause(t *testing.T) {
 	w := calm()
-	said := rm.Outage("the server has appendfsync everysec").Reason
-	w.a.Health = wire.ServiceHealth{Failures: minFailures, FailingSince: time.Now(), LastError: said, Cause: wire.ParseCause(said)}
+	lastError := rm.Outage("the server has appendfsync everysec").Reason
+	w.a.Health = wire.ServiceHealth{Failures: minFailures, FailingSince: time.Now(), LastError: lastError, Cause: wire.ParseCause(lastError)}
 	f := (&Snapshot{At: time.Now()}).failing(ServiceSilent, &w.a, &waits{})
-	if f.Said != said || !strings.Contains(f.Cause, "unable to use its server") {
-		t.Errorf("finding = %+v, want an outage that quotes %q", f, said)
+	if f.LastError != lastError || !strings.Contains(f.Cause, "unable to use its server") {
+		t.Errorf("finding = %+v, want an outage that quotes %q", f, lastError)
 	}
 }

@@ -26,20 +26,20 @@ func (s *Snapshot) recentCallFindings(v *wire.Service) []Finding {
 func preparesFailing(v *wire.Service) Finding {
 	recent, name := &v.Health.Recent, v.Name
 	f := Finding{
-		Kind: PreparesFailing, Severity: Warning, Subject: name, Said: recent.PrepareError,
+		Kind: PreparesFailing, Severity: Warning, Subject: name, LastError: recent.PrepareError,
 		Cause:       name + " has accepted no new work in the last minute",
 		Affected:    []Affected{{Text: fmt.Sprintf("It failed to prepare %d transactions. They abort at their timeout.", recent.FailedPrepares)}},
 		NotAffected: "Transactions that do not use " + name + " still complete. No decision is lost.",
 		Outlook:     "This clears when it votes on a prepare, or after a minute without new transactions.",
 	}
-	for _, w := range remedies(v, recent.PrepareCause, recent.PrepareError) {
-		if w.Action == Wake { // no call may be left to retry
-			w = Way{Case: w.Case, Advice: w.Advice}
+	for _, r := range remediesFor(v, recent.PrepareCause, recent.PrepareError) {
+		if r.Action == Wake { // no call may be left to retry
+			r = Remedy{Case: r.Case, Advice: r.Advice}
 		}
-		f.Ways = append(f.Ways, w)
+		f.Remedies = append(f.Remedies, r)
 	}
-	if wire.CauseOf(recent.PrepareCause, f.Said) != failure.RateLimited {
-		f.Ways = append(f.Ways, Way{
+	if wire.CauseOf(recent.PrepareCause, f.LastError) != failure.RateLimited {
+		f.Remedies = append(f.Remedies, Remedy{
 			Case: "New transactions still fail", Advice: "Fix the cause that the last error names. The service's log may have more.",
 			Command: "assent service get " + name, Action: ShowService, Target: name,
 		})
@@ -58,7 +58,7 @@ func rateLimited(v *wire.Service) Finding {
 			recent.RateLimited, recent.Calls)}},
 		NotAffected: "No decision is lost.",
 		Outlook:     "Assent retries those calls. This clears a minute after the rejections end.",
-		Ways: []Way{
+		Remedies: []Remedy{
 			rateRemedy(v),
 			{Case: "It limits only some customers", Advice: "Slow those clients down. A declared rate would slow all of them."},
 		},

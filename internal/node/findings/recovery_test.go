@@ -29,8 +29,8 @@ func TestFindingsAfterARestoreLeaveTheAdviceToTheRecoveryList(t *testing.T) {
 		t.Errorf("findings = %+v, want one of each of %v", all, want)
 	}
 	for _, f := range all {
-		if f.Severity != want[f.Kind] || f.Ways[0].Advice != followRecoveryList.Advice {
-			t.Errorf("%s is %s, with the remedies %+v", f.Kind, f.Severity, f.Ways)
+		if f.Severity != want[f.Kind] || f.Remedies[0].Advice != followRecoveryList.Advice {
+			t.Errorf("%s is %s, with the remedies %+v", f.Kind, f.Severity, f.Remedies)
 		}
 	}
 }

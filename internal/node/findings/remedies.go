@@ -5,11 +5,11 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// remedies returns the remedies that are known for the error of a call to a service, if any. They come first in a
+// remediesFor returns the remedies that are known for the error of a call to a service, if any. They come first in a
 // finding. A text only selects advice here: it never decides whether the service is running.
-func remedies(v *wire.Service, cause failure.Cause, lastError string) []Way {
-	advise := func(when, advice string) []Way { return []Way{{Case: when, Advice: advice}} }
-	wake := func(when, advice string) []Way { return []Way{wakeRemedy(v.Name, when, advice)} }
+func remediesFor(v *wire.Service, cause failure.Cause, lastError string) []Remedy {
+	advise := func(when, advice string) []Remedy { return []Remedy{{Case: when, Advice: advice}} }
+	wake := func(when, advice string) []Remedy { return []Remedy{wakeRemedy(v.Name, when, advice)} }
 	switch wire.CauseOf(cause, lastError) {
 	case failure.Slow:
 		return advise("It is slow",
@@ -18,7 +18,7 @@ func remedies(v *wire.Service, cause failure.Cause, lastError string) []Way {
 		return advise("That response body means success",
 			"Register the action with any_body. Until then, a 2xx with an HTML page or a JSON error counts as a failure.")
 	case failure.WrongResponder:
-		return []Way{
+		return []Remedy{
 			{
 				Case:   "Another program has its address",
 				Advice: "Give the service that address back, or run it at another. The calls are retried until it responds.",
@@ -31,11 +31,11 @@ func remedies(v *wire.Service, cause failure.Cause, lastError string) []Way {
 	case failure.InProgress:
 		return advise("202 means success", "Add 202 to the action's done statuses. Until then, the request is repeated.")
 	case failure.RateLimited:
-		return []Way{rateRemedy(v)}
+		return []Remedy{rateRemedy(v)}
 	case failure.StatusNotFound:
 		return statusURLRemedies(v)
 	case failure.VoteOverdue:
-		return []Way{
+		return []Remedy{
 			{Case: "A prepare waits for a lock in its database", Advice: "End the transaction of the session that holds the lock."},
 			{Case: "It hangs or is overloaded", Advice: "Check its log and its load."},
 			{Case: "Its prepares need that long", Advice: "Give the transactions a longer timeout."},
@@ -47,7 +47,7 @@ func remedies(v *wire.Service, cause failure.Cause, lastError string) []Way {
 	case failure.BodyUndescribed:
 		return wake("That response body means success", "Describe it in the action's registration, with --done-body or --undone-body.")
 	case failure.CodeUnlisted:
-		return []Way{
+		return []Remedy{
 			{Case: "That code means that nothing was done", Advice: "Add the code to the action's --refused. A message cannot refuse."},
 			{Case: "That code means that an earlier attempt succeeded", Advice: "Add the code to the action's --done."},
 		}
@@ -78,8 +78,8 @@ func remedies(v *wire.Service, cause failure.Cause, lastError string) []Way {
 }
 
 // rateRemedy is for a service that responds with 429.
-func rateRemedy(v *wire.Service) Way {
-	w := Way{
+func rateRemedy(v *wire.Service) Remedy {
+	w := Remedy{
 		Case:    "It has a rate limit",
 		Advice:  "Declare the calls a second that it accepts. Assent then keeps below that rate.",
 		Command: "assent service put " + v.Name + " --calls-per-second N",
@@ -92,14 +92,14 @@ func rateRemedy(v *wire.Service) Way {
 }
 
 // statusURLRemedies is for a service whose responses cannot be confirmed, because its status URL responds with 404.
-func statusURLRemedies(v *wire.Service) []Way {
+func statusURLRemedies(v *wire.Service) []Remedy {
 	serve := wakeRemedy(v.Name, "It should have a status endpoint",
 		`Make the status URL respond with 200 and the branch's outcome, which is {"outcome":"unknown"} for a branch that it lacks.`)
 	if v.Identity != "" { // SDKs and agents serve the URL, and would register it again
 		serve.Case, serve.Advice = "A gateway does not pass the status URL on", "Route that URL to the service, like its commit URL."
-		return []Way{serve}
+		return []Remedy{serve}
 	}
-	return []Way{
+	return []Remedy{
 		{
 			Case:    "It has no status endpoint",
 			Advice:  "Register it without a status URL, which --base adds." + repeatSettings,

@@ -31,10 +31,10 @@ func TestOnlyAServiceWithoutAResponseIsCalledDown(t *testing.T) {
 			w := calm()
 			w.silent(time.Hour)
 			w.a.Identity, w.a.Health.Cause, w.a.Health.LastError = identity, cause, lastError
-			w.vitals[0].Refusals = map[string]int{"OVERLOADED": 7}
+			w.vitals[0].Rejections = map[string]int{"OVERLOADED": 7}
 			w.vitals[0].Overloads = []wire.Overload{{Cause: "service_down", Service: "a", Rejected: 7}}
 			found := NewCache(w).Get().Findings
-			if len(found) != 2 || found[0].Severity != Critical || found[0].Said != lastError {
+			if len(found) != 2 || found[0].Severity != Critical || found[0].LastError != lastError {
 				t.Fatalf("cause %q: findings = %+v, want a critical one with the error, and the overload", cause, found)
 			}
 			for _, f := range found {
@@ -79,7 +79,7 @@ func TestKnownErrorGetsItsRemedyFirst(t *testing.T) {
 			w := calm()
 			w.a.Broker = "nats:1"
 			place(w, lastError)
-			if found := NewCache(w).Get().Findings; len(found) != 1 || found[0].Kind != kind || found[0].Ways[0].Case != want {
+			if found := NewCache(w).Get().Findings; len(found) != 1 || found[0].Kind != kind || found[0].Remedies[0].Case != want {
 				t.Errorf("%s: findings = %+v, want %s with the remedy %q", lastError, found, kind, want)
 			}
 		}
@@ -105,7 +105,7 @@ func TestRemedyFollowsTheCauseWhateverTheText(t *testing.T) {
 		place(w, "status 500: "+wire.OutcomeRequired)
 		h := &w.a.Health
 		h.LastCause, h.MessageCause, h.Recent.PrepareCause = failure.Unimplemented, failure.Unimplemented, failure.Unimplemented
-		if found := NewCache(w).Get().Findings; len(found) != 1 || found[0].Ways[0].Case != "Its server lacks the method" {
+		if found := NewCache(w).Get().Findings; len(found) != 1 || found[0].Remedies[0].Case != "Its server lacks the method" {
 			t.Errorf("%s: findings = %+v, want the remedy for a missing method", kind, found)
 		}
 	}
@@ -132,7 +132,7 @@ func TestFloodOfAQuotaGetsAdviceOnItsRate(t *testing.T) {
 	} {
 		w := calm()
 		w.a.CallsPerSecond, w.a.Health.Recent = &c.declared, wire.RecentCalls{Calls: 1000, RateLimited: c.rateLimited}
-		w.vitals[0].Refusals = map[string]int{"OVERLOADED": 7}
+		w.vitals[0].Rejections = map[string]int{"OVERLOADED": 7}
 		w.vitals[0].Overloads = []wire.Overload{{Cause: "service", Service: "a", Rejected: 7}}
 		found := NewCache(w).Get().Findings
 		for _, f := range found {

@@ -22,8 +22,8 @@ func findStuckReservation(ctx context.Context, from Source, service string) stri
 }
 
 // reservationRemedies replace the advice to settle, after which the reservation's statements would still run.
-func reservationRemedies(service, branch string) []Way {
-	return []Way{
+func reservationRemedies(service, branch string) []Remedy {
+	return []Remedy{
 		wakeRemedy(service, "The data or the schema is wrong",
 			"Correct it, or end the session that locks the rows. Do not apply their effect by hand."),
 		{
@@ -38,8 +38,8 @@ func reservationRemedies(service, branch string) []Way {
 	}
 }
 
-func settledReservationRemedies(service string) []Way {
-	return []Way{
+func settledReservationRemedies(service string) []Remedy {
+	return []Remedy{
 		{
 			Case:    "It was settled",
 			Advice:  "Its confirm or cancel can still run. Find its branch.",
@@ -55,11 +55,11 @@ func (s *Snapshot) operationsUnsafe() (all []Finding) {
 	for _, u := range s.listedByServices(func(v *wire.Vitals) []wire.DisabledOperations { return v.UnsafeOperations }) {
 		service := u.Service
 		all = append(all, Finding{
-			Kind: OperationUnsafe, Severity: Warning, Subject: service, Said: u.Error,
+			Kind: OperationUnsafe, Severity: Warning, Subject: service, LastError: u.Error,
 			Cause:    fmt.Sprintf("%s has %s that can lose data", service, count(u.Count, "operation")),
 			Affected: []Affected{{Text: "Transactions that use " + joinNames(u.Names) + " may take effect only in part, without any error."}},
 			Outlook:  "The agent keeps running its operations as they are written.",
-			Ways: []Way{
+			Remedies: []Remedy{
 				{
 					Case:   "It is a mistake",
 					Advice: "Correct the agent's operations file, which it reloads. Then check the data that the operation has written.",

@@ -13,7 +13,7 @@ func TestAdviceForAFailingServiceMindsItsReservations(t *testing.T) {
 		"the branch is settled": {LastError: "status 500: the confirm of debit failed"},
 	} {
 		f := new(Snapshot).failing(ServiceSilent, &wire.Service{ServiceSpec: wire.ServiceSpec{Identity: "5c1f"}, Health: health}, &waits{})
-		if last := f.Ways[len(f.Ways)-1]; !strings.Contains(last.Advice+last.Command, "discard") {
+		if last := f.Remedies[len(f.Remedies)-1]; !strings.Contains(last.Advice+last.Command, "discard") {
 			t.Errorf("%s: the last remedy is %+v, want one that names the discard", name, last)
 		}
 	}

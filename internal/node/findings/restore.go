@@ -17,7 +17,7 @@ func (s *Snapshot) pausedCluster() []Finding {
 			{What: "Messages in the outbox", Text: "are not sent.", Filter: Filter{List: Transactions, State: wire.ListOutbox}},
 		},
 		NotAffected: "You can read, register services, settle and resolve.",
-		Ways: []Way{
+		Remedies: []Remedy{
 			{
 				Case:    "The old cluster sent messages after the backup",
 				Advice:  "Drop them here, unless their service deduplicates.",
@@ -30,7 +30,7 @@ func (s *Snapshot) pausedCluster() []Finding {
 
 // What is safe for a transaction after a restore depends on all of its databases, and a finding sees one service. So the findings
 // about such transactions give no advice of their own. They all have this remedy, which shows that of recovery.Advise.
-var followRecoveryList = Way{
+var followRecoveryList = Remedy{
 	Case: "You have not reconciled them yet", Command: "assent recovery list",
 	Advice: "List the transactions, and do what each entry says. The list then prints the command that resolves them. " +
 		"Until then, they hold back the clean-up of old records at their services, for up to seven days.",
@@ -54,10 +54,10 @@ func (s *Snapshot) restored() []Finding {
 					"and after-commit actions are held unless a check has confirmed them.",
 			},
 		},
-		Ways: []Way{followRecoveryList},
+		Remedies: []Remedy{followRecoveryList},
 	}
 	f.Affected = append(f.Affected, s.queuedBehindHeld(list)...)
-	f.Ways[0].Action = ResolveRestored
+	f.Remedies[0].Action = ResolveRestored
 	return []Finding{f}
 }
 
@@ -77,7 +77,7 @@ func (s *Snapshot) endedByOldCluster() []Finding {
 			Filter{List: Transactions, State: wire.ListHazard}).lowerBoundIfMore(s.hazards.NextPageToken)},
 		NotAffected: "The services' watermarks show that no database has lost them since.",
 		Outlook:     "They stay listed until you resolve them.",
-		Ways:        []Way{followRecoveryList},
+		Remedies:    []Remedy{followRecoveryList},
 	}}
 }
 

@@ -117,8 +117,8 @@ func (s *Snapshot) orphans(service string, v *wire.Vitals) Finding {
 		if !o.Since.IsZero() && (f.Since.IsZero() || o.Since.Before(f.Since)) {
 			f.Since = o.Since
 		}
-		if f.Said == "" {
-			f.Said = o.Error
+		if f.LastError == "" {
+			f.LastError = o.Error
 		}
 		cause, known := orphanCauses[o.Cause]
 		if !known { // a cause added in a later version
@@ -132,25 +132,25 @@ func (s *Snapshot) orphans(service string, v *wire.Vitals) Finding {
 			}
 			f.Affected = append(f.Affected, Affected{Text: text})
 		}
-		remedy := Way{Case: cause.when, Advice: cause.advice}
+		remedy := Remedy{Case: cause.when, Advice: cause.advice}
 		if cause.advice == "" {
 			remedy = followRecoveryList
 		}
-		if !slices.Contains(f.Ways, remedy) {
-			f.Ways = append(f.Ways, remedy)
+		if !slices.Contains(f.Remedies, remedy) {
+			f.Remedies = append(f.Remedies, remedy)
 		}
 	}
 	if n > named {
 		f.Affected = append(f.Affected, Affected{Text: fmt.Sprintf("The service's in-doubt listing has %d more.", n-named)})
 	}
 	if !s.lacksAgent(service) {
-		f.Ways = append(f.Ways, Way{
+		f.Remedies = append(f.Remedies, Remedy{
 			Case: "You have to end one directly in its database", Command: "assent agent finish --kind KIND --dsn-file FILE --dsn-ca FILE",
 			Advice: "Run this with the agent's own files, and without --dsn-ca if the agent has none. It lists the prepared branches. " +
 				"Add --commit ID/BRANCH or --rollback ID/BRANCH to finish one.",
 		})
 	}
-	f.Ways = append(f.Ways, wakeRemedy(service, "You have finished them", "Sweep the service again."))
+	f.Remedies = append(f.Remedies, wakeRemedy(service, "You have finished them", "Sweep the service again."))
 	return f
 }
 
@@ -166,11 +166,11 @@ func orphanEffect(service string, orphans []wire.Orphan) string {
 
 func (s *Snapshot) sweepFailing(e wire.SweepError) Finding {
 	return Finding{
-		Kind: SweepFailing, Severity: Warning, Subject: e.Service, Since: e.Since, Said: e.Error,
+		Kind: SweepFailing, Severity: Warning, Subject: e.Service, Since: e.Since, LastError: e.Error,
 		Cause:       "The prepared branches of " + e.Service + " could not be listed for " + s.age(e.Since),
 		Affected:    []Affected{{Text: "A branch that stays prepared there is neither rolled back nor reported."}},
 		NotAffected: "Transactions do not depend on the listing.", Outlook: "Assent retries at least every five minutes.",
-		Ways: []Way{
+		Remedies: []Remedy{
 			wakeRemedy(e.Service, "The listing fails",
 				"Check that the service is running and that its http.in_doubt URL and signing key are correct. Then sweep it again."),
 		},
@@ -179,12 +179,12 @@ func (s *Snapshot) sweepFailing(e wire.SweepError) Finding {
 
 func (s *Snapshot) cleanupFailing(e wire.SweepError) Finding {
 	return Finding{
-		Kind: CleanupFailing, Severity: Warning, Subject: e.Service, Since: e.Since, Said: e.Error,
+		Kind: CleanupFailing, Severity: Warning, Subject: e.Service, Since: e.Since, LastError: e.Error,
 		Cause:       e.Service + " has failed to delete old records for " + s.age(e.Since),
 		Affected:    []Affected{{Text: "Its database grows with every transaction."}},
 		NotAffected: "No transaction waits for the clean-up.",
 		Outlook:     "The service retries within 30 seconds or with its next calls, and continues where it stopped.",
-		Ways: []Way{
+		Remedies: []Remedy{
 			{Case: "The error names a privilege", Advice: "Let the service's database user update and delete the rows of Assent's tables."},
 			{Case: "It is a timeout", Advice: "End the session that locks those rows, or bring back the synchronous standby."},
 			{Case: "It comes from Kafka", Advice: "Let the agent write to its marker topic."},

@@ -43,21 +43,21 @@ func (s *Snapshot) votersMissing() []Finding {
 			nodes++
 		}
 	}
-	f.Ways = s.unavailableNodeRemedies()
-	if usable := nodes - len(f.Ways); fewest == 2 && usable <= fewest {
+	f.Remedies = s.unavailableNodeRemedies()
+	if usable := nodes - len(f.Remedies); fewest == 2 && usable <= fewest {
 		f.Severity = Warning
 	}
 	if nodes < want {
-		f.Ways = append(f.Ways,
-			Way{Case: "There are too few nodes", Advice: "Add " + count(want-nodes, "node") + ".", Command: "assent cluster add"},
-			Way{
+		f.Remedies = append(f.Remedies,
+			Remedy{Case: "There are too few nodes", Advice: "Add " + count(want-nodes, "node") + ".", Command: "assent cluster add"},
+			Remedy{
 				Case: "The cluster is meant to be smaller", Advice: "Lower the number of voters.",
 				Command: fmt.Sprintf("assent cluster replicas %d", max(1, nodes-(nodes+1)%2)),
 			})
 	}
-	if len(f.Ways) == 0 {
+	if len(f.Remedies) == 0 {
 		f.Outlook = "The balancer is adding voters, which clears this."
-		f.Ways = []Way{showClusterRemedy("It persists", "Check that the learners are catching up.")}
+		f.Remedies = []Remedy{showClusterRemedy("It persists", "Check that the learners are catching up.")}
 	}
 	return []Finding{f}
 }

@@ -134,7 +134,7 @@ func keyQueue(long []*wire.Lock) Finding {
 	}
 	if len(l.Holders) > 0 {
 		id := l.Holders[0].Transaction
-		f.Ways = []Way{{
+		f.Remedies = []Remedy{{
 			Case:    "One transaction holds the lock too long",
 			Advice:  "Check what it is waiting for. If it is undecided, you can roll it back.",
 			Command: "assent txn get " + id,
@@ -142,22 +142,22 @@ func keyQueue(long []*wire.Lock) Finding {
 			Target:  id,
 		}}
 	}
-	f.Ways = append(f.Ways, Way{
+	f.Remedies = append(f.Remedies, Remedy{
 		Case:   "The lock is heavily contended",
 		Advice: "Have clients lock narrower keys, and take shared locks on keys that they only read.",
 	}, commuteAdvice(l))
 	return f
 }
 
-func commuteAdvice(l *wire.Lock) Way {
+func commuteAdvice(l *wire.Lock) Remedy {
 	const guide = docs + "guides/reservations.md"
 	if slices.ContainsFunc(slices.Concat(l.Holders, l.Waiters), func(h wire.LockHolder) bool { return h.Mode == "C" }) {
-		return Way{
+		return Remedy{
 			Case:   "Reservations wait for other operations",
 			Advice: "Read this key, or lock it exclusively, less often: each such lock stops all reservations. See " + guide,
 		}
 	}
-	return Way{
+	return Remedy{
 		Case:   "The key is a balance or a stock count",
 		Advice: "Use reservations with the lock mode commute, which many transactions can hold at once. See " + guide,
 	}
@@ -168,7 +168,7 @@ func (s *Snapshot) noKeys(service string, serviceWide []*wire.Lock) Finding {
 		Kind: NoKeys, Severity: Notice, Subject: service, Cause: service + " is used without keys", Outlook: needsOperator,
 		Affected:    []Affected{{Text: "Transactions without keys lock the whole service, so they run one at a time."}},
 		NotAffected: "Their results are correct.",
-		Ways:        []Way{{Case: "It is too slow", Advice: "Have its clients declare the keys that they use."}},
+		Remedies:    []Remedy{{Case: "It is too slow", Advice: "Have its clients declare the keys that they use."}},
 	}
 	if n := waiters(serviceWide); n > 0 {
 		f.Affected = append(f.Affected, transactions(n, "is", "are", "waiting now.", Filter{List: Waits, Service: service}))

@@ -15,7 +15,7 @@ func (w *world) inZones(zones ...string) {
 		if i == len(w.cluster.Members) {
 			id := fmt.Sprintf("n%d@%[1]d", i+1)
 			w.cluster.Members = append(w.cluster.Members, wire.Member{ID: id, Name: id[:2], State: "up"})
-			w.vitals = append(w.vitals, wire.Vitals{Member: id, Answered: true, Started: w.vitals[0].Started})
+			w.vitals = append(w.vitals, wire.Vitals{Member: id, Responded: true, Started: w.vitals[0].Started})
 		}
 		w.cluster.Members[i].Zone = name
 	}

@@ -70,9 +70,9 @@ func exportRun(part *wire.ExportPart, r *reader, count, maxBytes int) {
 	}
 }
 
-// Holding lists the records that a node has of one shard, and those that it would fetch. Each list is sorted, and
+// Inventory lists the records that a node has of one shard, and those that it would fetch. Each list is sorted, and
 // has at most the newest maxRanges ranges.
-type Holding struct {
+type Inventory struct {
 	Stored  []Range `json:"stored,omitempty"`
 	Missing []Range `json:"missing,omitempty"`
 	Latest  uint64  `json:"latest,omitzero"` // the latest number that its replica has reached
@@ -80,9 +80,9 @@ type Holding struct {
 
 const maxRanges = 256
 
-// Holdings returns the holding of each shard.
-func (s *Store) Holdings() []Holding {
-	list := make([]Holding, s.cfg.Shards)
+// Inventories returns the inventory of each shard.
+func (s *Store) Inventories() []Inventory {
+	list := make([]Inventory, s.cfg.Shards)
 	for shard := range list {
 		v, h := s.views[shard].Load(), &list[shard]
 		for _, g := range v.segments {
@@ -108,8 +108,8 @@ func (s *Store) Missing(shard uint32) (missing []Range) {
 	return missing[max(len(missing)-maxRanges, 0):]
 }
 
-// Newest returns the newest of the wanted records that the holding has, as one range.
-func (h *Holding) Newest(wanted Range) (Range, bool) {
+// Newest returns the newest of the wanted records that the inventory has, as one range.
+func (h *Inventory) Newest(wanted Range) (Range, bool) {
 	for _, r := range slices.Backward(h.Stored) {
 		if r.First <= wanted.Last && wanted.First <= r.Last {
 			return Range{max(r.First, wanted.First), min(r.Last, wanted.Last)}, true

@@ -108,7 +108,7 @@ func NewFilter(q wire.SearchQuery, now time.Time) (*Filter, error) {
 		after, err := txnid.Parse(q.PageToken)
 		switch {
 		case err != nil:
-			return nil, wire.NotAToken(q.PageToken)
+			return nil, wire.InvalidPageToken(q.PageToken)
 		case q.Newest && !f.High.Less(after):
 			f.High = step(after, -1)
 		case !q.Newest && !after.Less(f.Low):
@@ -166,7 +166,7 @@ func (f *Filter) MatchesLabels(labels iter.Seq2[string, string], key string) boo
 
 // Matches reports whether a transaction passes all filters but the state and the bounds on ids.
 func (f *Filter) Matches(t *wire.Transaction) bool {
-	if !f.MatchesLabels(maps.All(t.Labels), t.IdempotencyKey) || !strings.HasSuffix(t.ID, f.IDSuffix) || !f.Admits(t, f.now) {
+	if !f.MatchesLabels(maps.All(t.Labels), t.IdempotencyKey) || !strings.HasSuffix(t.ID, f.IDSuffix) || !f.Selects(t, f.now) {
 		return false
 	}
 	if f.Key != "" { // a step can lock a key of a service at which the transaction has no branch

@@ -41,7 +41,7 @@ func sample(shard uint32, number uint64) *Record {
 	if number%7 == 0 {
 		began -= 500_000
 	}
-	r := &Record{Number: number, ArchivedMs: archived, ID: txnid.New(began, bits).At(shard, 2), Work: [WorkBytes]byte{byte(number)}}
+	r := &Record{Number: number, ArchivedMs: archived, ID: txnid.New(began, bits).WithHome(shard, 2), Work: [WorkBytes]byte{byte(number)}}
 	service := "bank-" + strconv.Itoa(int(number%3))
 	r.Transaction = wire.Transaction{
 		ID: r.ID.String(), State: "committed", Began: unixMs(began), Ended: unixMs(began + 1), Timeout: time.Second, Archived: true,
@@ -168,8 +168,8 @@ func (f *fixture) bytesOnDisk() (total uint64) {
 // fillFrom copies whatever another archive can supply for shard 0.
 func (f *fixture) fillFrom(other *fixture) {
 	f.t.Helper()
-	for _, gap := range slices.Backward(f.Holdings()[0].Missing) {
-		for wanted, ok := other.Holdings()[0].Newest(gap); ok && wanted.First <= wanted.Last; {
+	for _, gap := range slices.Backward(f.Inventories()[0].Missing) {
+		for wanted, ok := other.Inventories()[0].Newest(gap); ok && wanted.First <= wanted.Last; {
 			records, err := other.Read(f.t.Context(), 0, wanted)
 			testkit.NoError(f.t, errors.Join(err, f.Fill(0, wanted.First, records)))
 			wanted.First += uint64(len(records))
@@ -339,7 +339,7 @@ func TestGapsAreReportedAndRefilled(t *testing.T) {
 	if part, err := f.Export(t.Context(), 0, 291, 1000, MaxPageBytes); err != nil || part.Next != 301 || part.More || part.Skipped != nil {
 		t.Errorf("an export passes records that may still arrive: %+v, %v", part, err)
 	}
-	f.SetLost(0, f.Holdings()[0].Missing)
+	f.SetLost(0, f.Inventories()[0].Missing)
 	part, err := f.Export(t.Context(), 0, 0, 1000, MaxPageBytes)
 	if err != nil || part.Next != 701 || len(part.Records) != 70 || len(part.Skipped) != 2 || part.Skipped[1].Records != 280 || len(part.History.Gaps) != 2 {
 		t.Errorf("%d records, next %d, skipped %+v, %v", len(part.Records), part.Next, part.Skipped, err)
@@ -438,7 +438,7 @@ func TestFullDiskEvictsHistoryAndRefillsLater(t *testing.T) {
 	f.change(f.maintain)
 	f.add(0, 351, 400)
 	f.lacks(400, Range{1, 400})
-	if s := f.Status(); !strings.Contains(s.Failure, "full") || f.bytesOnDisk() != 0 || f.Holdings()[0].Missing != nil {
+	if s := f.Status(); !strings.Contains(s.Failure, "full") || f.bytesOnDisk() != 0 || f.Inventories()[0].Missing != nil {
 		t.Errorf("status = %+v, want a full disk and an empty archive", s)
 	}
 

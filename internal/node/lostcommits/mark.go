@@ -55,7 +55,7 @@ func (v *Verifier) FindMark(ctx context.Context, services []*txn.Service, id txn
 
 // readMark returns the outcome of a transaction's mark, or "" if no instance reports it.
 func (v *Verifier) readMark(ctx context.Context, service *txn.Service, id txnid.ID) (outcome string) {
-	wanted := requestFor([]Wanted{{ID: id, Branch: evidence.LocalCommit}})
+	wanted := requestFor([]RecordRef{{ID: id, Branch: evidence.LocalCommit}})
 	reports, _ := v.readAtOnce(ctx, service, CheckingInstances(service), wanted) // an instance that fails counts as silent
 	for _, r := range reports {
 		if outcome = r.Outcomes[0]; outcome == rm.OutcomeCommitted.String() {

@@ -19,8 +19,8 @@ import (
 // readTimeout bounds ReadRecords. It is shorter than an agent's wait for the ruling on an orphan.
 const readTimeout = 6 * time.Second
 
-// Wanted names a record.
-type Wanted struct {
+// RecordRef names a record.
+type RecordRef struct {
 	ID      txnid.ID
 	Branch  uint32    // or evidence.LocalCommit
 	Decided time.Time // zero if it is not known
@@ -36,7 +36,7 @@ type reading struct {
 }
 
 // ReadRecords returns what a service's database holds now. It changes nothing there, and any node may call it.
-func (v *Verifier) ReadRecords(ctx context.Context, service *txn.Service, wanted []Wanted) ([]evidence.State, error) {
+func (v *Verifier) ReadRecords(ctx context.Context, service *txn.Service, wanted []RecordRef) ([]evidence.State, error) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	var states []evidence.State
@@ -53,7 +53,7 @@ func (v *Verifier) ReadRecords(ctx context.Context, service *txn.Service, wanted
 }
 
 // ReadOperations returns evidence.Report.Operations for up to evidence.MaxBranches records, or nil if no instance reports them.
-func (v *Verifier) ReadOperations(ctx context.Context, service *txn.Service, wanted []Wanted) [][]json.RawMessage {
+func (v *Verifier) ReadOperations(ctx context.Context, service *txn.Service, wanted []RecordRef) [][]json.RawMessage {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	q := requestFor(wanted)
@@ -67,14 +67,14 @@ func (v *Verifier) ReadOperations(ctx context.Context, service *txn.Service, wan
 	return nil
 }
 
-func requestFor(wanted []Wanted) (q evidence.Request) {
+func requestFor(wanted []RecordRef) (q evidence.Request) {
 	for _, w := range wanted {
 		q.Branches = append(q.Branches, evidence.Branch{Transaction: w.ID.String(), Branch: w.Branch})
 	}
 	return q
 }
 
-func (v *Verifier) read(ctx context.Context, service *txn.Service, wanted []Wanted) ([]reading, error) {
+func (v *Verifier) read(ctx context.Context, service *txn.Service, wanted []RecordRef) ([]reading, error) {
 	instances := CheckingInstances(service)
 	knowsMarks := len(instances) > 0
 	if !knowsMarks {
@@ -125,7 +125,7 @@ func (v *Verifier) readAtOnce(
 }
 
 // readWithStatusCalls is for a service that responds only to ordinary status calls, which do not know local commits.
-func (v *Verifier) readWithStatusCalls(ctx context.Context, service *txn.Service, wanted []Wanted) ([]reading, error) {
+func (v *Verifier) readWithStatusCalls(ctx context.Context, service *txn.Service, wanted []RecordRef) ([]reading, error) {
 	c := &comparison{coordinator: v.coordinator, service: service}
 	readings := slices.Repeat([]reading{{unread: true}}, len(wanted))
 	for shard := range c.coordinator.Shards() {
@@ -151,7 +151,7 @@ func (v *Verifier) readWithStatusCalls(ctx context.Context, service *txn.Service
 }
 
 // stateOf interprets a reading. The list of lost commits matters because it outlasts the watermark that proved the loss.
-func stateOf(service *txn.Service, w Wanted, r reading) evidence.State {
+func stateOf(service *txn.Service, w RecordRef, r reading) evidence.State {
 	stored, below := &service.Verification, isBelow(w.ID, r.watermarks)
 	otherData := !w.Decided.IsZero() && w.Decided.Before(unixMs(service.RegisteredMs)) // the name may have belonged to it
 	switch {
@@ -175,7 +175,7 @@ func stateOf(service *txn.Service, w Wanted, r reading) evidence.State {
 
 // cleanedSinceListed reports whether the clean-up may have continued while the transaction was in question. It may then have
 // deleted the record of a cancel, so the watermark no longer proves that the branch has ended as decided.
-func cleanedSinceListed(w Wanted, watermarks []evidence.Watermark) bool {
+func cleanedSinceListed(w RecordRef, watermarks []evidence.Watermark) bool {
 	raisedSince := func(m evidence.Watermark) bool {
 		return isBelow(w.ID, []evidence.Watermark{m}) && txnid.Floor(uint64(w.Listed.UnixMilli())).String() < m.Below
 	}

@@ -34,7 +34,7 @@ func TestMissingRecordIsAbsentOnlyAtOrAboveTheWatermark(t *testing.T) {
 		"listed, but there":        {reading{outcome: rm.OutcomeCommitted}, txn.Service{Verification: listed}, evidence.Committed},
 		"resolved, and passed":     {reading{watermarks: below(1001)}, txn.Service{Verification: resolved}, evidence.Resolved},
 	} {
-		if got := stateOf(&c.service, Wanted{ID: id, Decided: unixMs(1000)}, c.reading); got != c.want {
+		if got := stateOf(&c.service, RecordRef{ID: id, Decided: unixMs(1000)}, c.reading); got != c.want {
 			t.Errorf("%s: the record is %s, want %s", name, got, c.want)
 		}
 	}
@@ -51,7 +51,7 @@ func TestCleanUpProvesAnOutcomeOnlyIfItStoppedWhenTheTransactionWasListed(t *tes
 	} {
 		below := txnid.Floor(uint64(time.Now().Add(-c.watermarkAgo).UnixMilli()))
 		r := reading{watermarks: []evidence.Watermark{{Shards: 1, Below: below.String()}}}
-		if got := stateOf(&txn.Service{}, Wanted{ID: txnid.Floor(1000), Listed: time.Now().Add(-c.listedAgo)}, r); got != c.want {
+		if got := stateOf(&txn.Service{}, RecordRef{ID: txnid.Floor(1000), Listed: time.Now().Add(-c.listedAgo)}, r); got != c.want {
 			t.Errorf("%+v: the record is %s", c, got)
 		}
 	}

@@ -42,7 +42,7 @@ func TestPagesHaveEachTransactionOnce(t *testing.T) {
 	s.Transaction = func(_ context.Context, id string) (wire.Transaction, error) {
 		return wire.Transaction{ID: id, State: "committed", Branches: []wire.Branch{{Service: "payments"}, {Service: "stock"}}}, nil
 	}
-	s.ReadRecords = func(_ context.Context, _ *txn.Service, wanted []lostcommits.Wanted) ([]evidence.State, error) {
+	s.ReadRecords = func(_ context.Context, _ *txn.Service, wanted []lostcommits.RecordRef) ([]evidence.State, error) {
 		return slices.Repeat([]evidence.State{evidence.Absent}, len(wanted)), nil
 	}
 	s.Uncompared = func(context.Context, bool) (_, _ []string) { return nil, nil }

@@ -29,7 +29,7 @@ type lookedUp struct {
 func (n *Needed) Services(ctx context.Context, s *Source) (services map[string]bool, complete bool) {
 	services, complete = map[string]bool{}, true
 	recent := func(ms uint64) bool { return time.Since(time.UnixMilli(int64(ms))) < lostcommits.RecoveryTime }
-	add := func(to map[string]bool, id txnid.ID, l lead) bool {
+	add := func(to map[string]bool, id txnid.ID, l entryCauses) bool {
 		e, err := s.entry(ctx, id, l)
 		for _, r := range e.Records {
 			to[r.Service] = true
@@ -42,13 +42,13 @@ func (n *Needed) Services(ctx context.Context, s *Source) (services map[string]b
 		complete, q.PageToken = complete && err == nil, page.NextPageToken
 		for i := range page.Transactions {
 			if t := &page.Transactions[i]; Covers(t) && (t.Ended.IsZero() || time.Since(t.Ended) < lostcommits.RecoveryTime) {
-				add(services, txnid.ID{}, lead{hazard: t})
+				add(services, txnid.ID{}, entryCauses{hazard: t})
 			}
 		}
 	}
 	for _, o := range s.Sweep.Orphans {
 		if id, err := txnid.Parse(o.Transaction); err == nil && CoversOrphan(o.Cause) && recent(id.UnixMs()) {
-			add(services, id, lead{orphans: []wire.Orphan{o}})
+			add(services, id, entryCauses{orphans: []wire.Orphan{o}})
 		}
 	}
 	earlier, lookups := n.byService, 0
@@ -63,7 +63,7 @@ func (n *Needed) Services(ctx context.Context, s *Source) (services map[string]b
 		}
 		for _, id := range v.Lost[len(done.ids):] {
 			if !v.IsUnknown(id) { // otherwise only its mark is known, which a restored cluster never deletes
-				if lookups++; lookups > lookupsPerRound || !add(done.services, id, lead{}) {
+				if lookups++; lookups > lookupsPerRound || !add(done.services, id, entryCauses{}) {
 					complete = false
 					break
 				}

@@ -97,7 +97,7 @@ func splitEntries(m *raft.AppendEntriesRequest, limit int) (first, rest *raft.Ap
 // in flight.
 type pacedConn struct {
 	net.Conn
-	pace *linkEstimate
+	bandwidth *linkEstimate
 
 	mu          sync.Mutex
 	sent        messageSizes
@@ -165,16 +165,16 @@ func (c *pacedConn) observe(received int, err error) {
 	defer c.mu.Unlock()
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		c.pace.recordTimeout(c.sent.bytes())
+		c.bandwidth.recordTimeout(c.sent.bytes())
 	case received > 0 && c.begun.IsZero():
-		c.pace.recordResponse(c.sent.bytes(), 0)
+		c.bandwidth.recordResponse(c.sent.bytes(), 0)
 	case received > 0:
-		c.pace.recordResponse(c.sent.bytes(), time.Since(c.begun))
+		c.bandwidth.recordResponse(c.sent.bytes(), time.Since(c.begun))
 	}
 }
 
 func (c *pacedConn) applyDeadlines() error {
-	read, write, more := c.read, c.write, c.pace.transmitTime(c.sent.bytes())
+	read, write, more := c.read, c.write, c.bandwidth.transmitTime(c.sent.bytes())
 	if !read.IsZero() {
 		read = read.Add(more)
 	}

@@ -62,7 +62,7 @@ func TestPacingAdaptsToSlowLink(t *testing.T) {
 	defer func() { _ = peer.Close() }()
 	go func() { _, _ = io.Copy(io.Discard, peer) }() // ends when the connection is closed
 	p := new(linkEstimate)
-	c := &pacedConn{Conn: raw, pace: p}
+	c := &pacedConn{Conn: raw, bandwidth: p}
 	for i, step := range []struct {
 		bytes    int
 		answered bool

@@ -36,7 +36,7 @@ type Config struct {
 	// Peers connects this node's groups to the groups of other nodes. Peers is nil for a standalone node.
 	Peers Network
 	// AcceptOld lets the node participate with a directory that was reverted to an earlier state, instead of failing
-	// with ErrPutBack. The acknowledged writes that the revert erased are lost, unless another member has them.
+	// with ErrReverted. The acknowledged writes that the revert erased are lost, unless another member has them.
 	AcceptOld     bool
 	skipWitnesses bool // for tests: participate before other members have checked for a reverted directory
 	// Machines are the state machines, one per shard. Their number, 1 to 1,024, is fixed when the

@@ -23,9 +23,9 @@ var (
 	ErrLocked = errors.New("data directory in use")
 	// ErrDamaged means that data that was once durable is missing or corrupt.
 	ErrDamaged = errors.New("data directory damaged")
-	// ErrPutBack means that the directory was reverted to an earlier state, for example from a file system snapshot.
+	// ErrReverted means that the directory was reverted to an earlier state, for example from a file system snapshot.
 	// The evidence is that another member has seen a later state of the directory.
-	ErrPutBack = errors.New("data directory put back to an earlier state")
+	ErrReverted = errors.New("data directory put back to an earlier state")
 	// ErrDirectoryGone means that the files of a running log were deleted, moved or replaced.
 	ErrDirectoryGone = errors.New("data directory gone")
 	// ErrAppendStalled means that a write did not reach the disk within AppendStallMs.

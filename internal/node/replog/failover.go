@@ -35,9 +35,9 @@ const (
 	// Support means that the voter confirms the leader's death, and will not itself start an early election while in
 	// the candidate's current term.
 	Support Verdict = "support"
-	// Object vetoes the early election: the responding voter is a better candidate itself, or knows of another leader or
+	// Veto prevents the early election: the responding voter is a better candidate itself, or knows of another leader or
 	// election.
-	Object Verdict = "object"
+	Veto Verdict = "object"
 )
 
 // pledge records which candidate this node supports for the election of term+1. The candidate may be this node itself.
@@ -82,12 +82,12 @@ func (l *Log) Consider(dead, candidate string, c Candidacy) Verdict {
 		return Abstain
 	}
 	if leader := g.Leader(); leader != "" && leader != dead || max(own.Term, g.pledge.term) > c.Term {
-		return Object
+		return Veto
 	}
 	self := l.id.member()
 	switch g.pledge {
 	case pledge{c.Term, self}:
-		return Object
+		return Veto
 	case pledge{c.Term, candidate}:
 		// This node has already supported the candidate, and so has given up its own candidacy. It repeats the support
 		// even if its log has since grown beyond the candidate's.
@@ -95,7 +95,7 @@ func (l *Log) Consider(dead, candidate string, c Candidacy) Verdict {
 	}
 	ahead := cmp.Or(cmp.Compare(c.LastTerm, own.LastTerm), cmp.Compare(c.LastIndex, own.LastIndex))
 	if ahead < 0 {
-		return Object
+		return Veto
 	}
 	if ahead == 0 {
 		order := successionOrder(voters, dead, c.Shard, len(l.groups[0].Members()))
@@ -104,7 +104,7 @@ func (l *Log) Consider(dead, candidate string, c Candidacy) Verdict {
 		// election itself, because the candidate would object.
 		precedes := own.Term == c.Term && slices.Index(order, self) < slices.Index(order, candidate)
 		if precedes || g.raft.State() != raft.Follower {
-			return Object
+			return Veto
 		}
 	}
 	g.pledge = pledge{c.Term, candidate}
@@ -118,7 +118,7 @@ func (l *Log) Campaign(ctx context.Context, dead string, c Candidacy, verdicts m
 	voters, supporters := g.voters(), 1
 	for _, m := range voters {
 		switch verdicts[m] {
-		case Object:
+		case Veto:
 			return false
 		case Support:
 			supporters++

@@ -92,7 +92,7 @@ func TestFailoverNeedsQuorumWithoutObjection(t *testing.T) {
 	c.awaitLeader(first)
 	late, _ := second.log.groups[0].position()
 	late.LastIndex++
-	if got := third.log.Consider(dead.id, second.id, late); got != Object || third.log.Orphaned(dead.id) {
+	if got := third.log.Consider(dead.id, second.id, late); got != Veto || third.log.Orphaned(dead.id) {
 		t.Errorf("the verdict of a voter with a new leader is %q", got)
 	}
 	late.Shard = 1

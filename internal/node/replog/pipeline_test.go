@@ -43,7 +43,7 @@ func TestMessagesSentWithinOneRoundTrip(t *testing.T) {
 		follower := &frozenFollower{}
 		// A negative stuckAfter makes a full pipeline time out immediately.
 		leader := &transport{Transport: follower, stuckAfter: -time.Hour, pipelines: map[*pipeline]struct{}{}}
-		leader.distance("b").record(c.roundTrip, nil)
+		leader.rtt("b").record(c.roundTrip, nil)
 		p, err := leader.AppendEntriesPipeline("b", "b")
 		request := &raft.AppendEntriesRequest{Term: 1, Entries: []*raft.Log{{Index: 1, Data: make([]byte, c.bytes)}}}
 		for err == nil && follower.messages <= maxWindow {
@@ -68,7 +68,7 @@ func (*deadlineConn) Write(p []byte) (int, error)         { return len(p), nil }
 // A large message extends the read deadline until its response arrives, however many small messages follow it.
 func TestDeadlineCoversTheMessagesInFlight(t *testing.T) {
 	raw, now := &deadlineConn{}, time.Now()
-	c := &pacedConn{Conn: raw, pace: new(linkEstimate)}
+	c := &pacedConn{Conn: raw, bandwidth: new(linkEstimate)}
 	send := func(bytes int) error {
 		err := c.SetWriteDeadline(now)
 		_, writeErr := c.Write(make([]byte, bytes))

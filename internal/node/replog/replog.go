@@ -89,11 +89,11 @@ type Group interface {
 	// Stats returns this group's statistics since startup.
 	Stats() Stats
 
-	Changer
+	MembershipChanger
 }
 
-// Changer changes a group's members and its leader.
-type Changer interface {
+// MembershipChanger changes a group's members and its leader.
+type MembershipChanger interface {
 	// AddLearner adds a member that receives the log but does not vote. Promote turns a learner into a voter, Demote
 	// turns a voter into a learner, and Remove removes a member. Transfer transfers leadership to a voter.
 	//

@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Restoration is the input from which Restore creates a data directory.
-type Restoration struct {
+// RestoreConfig is the input from which Restore creates a data directory.
+type RestoreConfig struct {
 	Cluster     string // id of the cluster that was backed up; 32 hexadecimal digits
 	Incarnation uint64 // must exceed every earlier incarnation of this cluster
 	Shards      uint32
@@ -31,7 +31,7 @@ type Restoration struct {
 // Contents passes the bytes of a snapshot to put, in chunks.
 type Contents func(put func([]byte) error) error
 
-func (r *Restoration) check(node string) error {
+func (r *RestoreConfig) check(node string) error {
 	switch {
 	case !validNodeID(node):
 		return fmt.Errorf("node id %q: must be 1 to %d letters, digits, '-', '_' or '.'", node, maxNodeIDChars)
@@ -50,7 +50,7 @@ func (r *Restoration) check(node string) error {
 //
 // The directory must be absent or empty. The identity is written last, so an interrupted restore leaves a
 // directory that Open rejects.
-func Restore(dir, node string, r Restoration) (Identity, error) {
+func Restore(dir, node string, r RestoreConfig) (Identity, error) {
 	if err := r.check(node); err != nil {
 		return Identity{}, fmt.Errorf("restore: %w", err)
 	}
@@ -107,7 +107,7 @@ func (l *Log) lockEmpty() error {
 	return err
 }
 
-func (l *Log) restore(r *Restoration) error {
+func (l *Log) restore(r *RestoreConfig) error {
 	if err := l.openDatabase(true); err != nil {
 		return err
 	}
@@ -124,7 +124,7 @@ func (l *Log) restore(r *Restoration) error {
 	return l.id.write(l.disk, l.cfg.Dir)
 }
 
-func (l *Log) restoreGroups(r *Restoration) ([]floorPosition, error) {
+func (l *Log) restoreGroups(r *RestoreConfig) ([]floorPosition, error) {
 	snapshots := l.disk.PathJoin(l.cfg.Dir, snapshotsDir)
 	if err := l.disk.MkdirAll(snapshots, dirMode); err != nil {
 		return nil, err

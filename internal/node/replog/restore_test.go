@@ -20,12 +20,12 @@ func lengths(entries ...string) []byte {
 
 const someCluster = "00112233445566778899aabbccddeeff"
 
-func restoration(snapshot func(uint32) (uint64, []byte, error)) Restoration {
+func restoration(snapshot func(uint32) (uint64, []byte, error)) RestoreConfig {
 	contents := func(shard uint32) (uint64, Contents, error) {
 		index, data, err := snapshot(shard)
 		return index, func(put func([]byte) error) error { return put(data) }, err
 	}
-	return Restoration{Cluster: someCluster, Incarnation: 2, Shards: 2, Term: 1 << 32, Snapshot: contents, Logger: quiet()}
+	return RestoreConfig{Cluster: someCluster, Incarnation: 2, Shards: 2, Term: 1 << 32, Snapshot: contents, Logger: quiet()}
 }
 
 func TestRestoreStartsANewIncarnationFromSnapshots(t *testing.T) {
@@ -72,12 +72,12 @@ func TestRestoreStartsANewIncarnationFromSnapshots(t *testing.T) {
 
 func TestRestoreRejectsInvalidInput(t *testing.T) {
 	sound := func(uint32) (uint64, []byte, error) { return 1, lengths("a"), nil }
-	for name, spoil := range map[string]func(*Restoration){
-		"a cluster without an id": func(r *Restoration) { r.Cluster = "x" },
-		"the first incarnation":   func(r *Restoration) { r.Incarnation = 1 },
-		"the first term":          func(r *Restoration) { r.Term = 1 },
-		"no shards":               func(r *Restoration) { r.Shards = 0 },
-		"too many shards":         func(r *Restoration) { r.Shards = maxShards + 1 },
+	for name, spoil := range map[string]func(*RestoreConfig){
+		"a cluster without an id": func(r *RestoreConfig) { r.Cluster = "x" },
+		"the first incarnation":   func(r *RestoreConfig) { r.Incarnation = 1 },
+		"the first term":          func(r *RestoreConfig) { r.Term = 1 },
+		"no shards":               func(r *RestoreConfig) { r.Shards = 0 },
+		"too many shards":         func(r *RestoreConfig) { r.Shards = maxShards + 1 },
 	} {
 		r := restoration(sound)
 		spoil(&r)

@@ -44,9 +44,9 @@ func (l *Log) LowSpace() bool {
 	return l.disk.lowOnSpace(0)
 }
 
-// Space returns the disk's size, its free space and MinFreeBytes, all in bytes. All three are 0 if the disk's
+// DiskSpace returns the disk's size, its free space and MinFreeBytes, all in bytes. All three are 0 if the disk's
 // usage is unavailable.
-func (l *Log) Space() (size, free, minFree uint64) {
+func (l *Log) DiskSpace() (size, free, minFree uint64) {
 	u, err := l.disk.GetDiskUsage(l.cfg.Dir)
 	if err != nil {
 		return 0, 0, 0

@@ -23,9 +23,9 @@ func Denied(how string) Result {
 func TimedOut(p Phase, timeout time.Duration) Result {
 	setting := "the service's finish_timeout (--finish-timeout)"
 	switch {
-	case p.Works():
+	case p.DoesWork():
 		setting = "the service's prepare_timeout (--prepare-timeout)"
-	case p.Acts():
+	case p.IsAction():
 		setting = "the action's timeout (--action-timeout)"
 	}
 	reason := "no answer within " + timeout.String() + ": if the service is slow, raise " + setting

@@ -36,7 +36,7 @@ func (s *Server) listAuditEntries(ctx context.Context, _ params, q wire.AuditQue
 	if err := s.limits.checkPageSize(q.PageSize); err != nil {
 		return wire.AuditPage{}, err
 	}
-	if _, err := q.Behind(); err != nil {
+	if _, err := q.After(); err != nil {
 		return wire.AuditPage{}, reason.InField(err, "page_token")
 	}
 	return s.coordinator.Audit(ctx, q)

@@ -67,7 +67,7 @@ func (c *caller) allowed(method string, services ...string) bool {
 	return c.Has(roles) && !slices.ContainsFunc(services, func(name string) bool { return !c.Covers(roles, name) })
 }
 
-func (consoleGate) Because(ctx context.Context, why string) (_ context.Context, err error) {
+func (consoleGate) WithReason(ctx context.Context, why string) (_ context.Context, err error) {
 	c := *callerOf(ctx)
 	if c.reason, err = operatorReason([]string{url.PathEscape(why)}); err != nil {
 		return nil, reason.New(reason.InvalidField, "shorten it, and leave out control characters",
@@ -133,9 +133,9 @@ func (a consoleAPI) Settle(ctx context.Context, id, branch string, s wire.Settle
 	return a.guard.Settle(ctx, id, branch, s)
 }
 
-func (a consoleAPI) RetryBranch(ctx context.Context, id, branch string) (wire.Retried, error) {
+func (a consoleAPI) RetryBranch(ctx context.Context, id, branch string) (wire.RetryResult, error) {
 	if err := cmp.Or(checkID(id), checkBranch(branch)); err != nil {
-		return wire.Retried{}, err
+		return wire.RetryResult{}, err
 	}
 	return a.guard.RetryBranch(ctx, id, branch)
 }
@@ -154,9 +154,9 @@ func (a consoleAPI) DeleteService(ctx context.Context, name string) (wire.Servic
 	return a.guard.DeleteService(ctx, name)
 }
 
-func (a consoleAPI) Wake(ctx context.Context, service string) (wire.Waking, error) {
+func (a consoleAPI) Wake(ctx context.Context, service string) (wire.WakeResult, error) {
 	if err := wire.CheckServiceName(service); err != nil {
-		return wire.Waking{}, err
+		return wire.WakeResult{}, err
 	}
 	return a.guard.Wake(ctx, service)
 }

@@ -457,7 +457,7 @@ func TestStepsArePassedOn(t *testing.T) {
 	}
 	const trace = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 	for _, c := range []struct{ got, want any }{
-		{f.begins, []wire.Beginning{{ID: someID, Timeout: time.Hour, IdleTimeout: 100 * time.Millisecond, RetryOf: otherID, TraceParent: trace}, {TraceParent: trace}}},
+		{f.begins, []wire.BeginRequest{{ID: someID, Timeout: time.Hour, IdleTimeout: 100 * time.Millisecond, RetryOf: otherID, TraceParent: trace}, {TraceParent: trace}}},
 		{f.steps, []wire.Step{
 			{
 				Number: 1<<31 - 1, Operations: []wire.StepOperation{

@@ -30,7 +30,7 @@ type fake struct {
 	puts        []wire.ServiceSpec
 	queries     []wire.ListQuery
 	notes       []string
-	begins      []wire.Beginning
+	begins      []wire.BeginRequest
 	steps       []wire.Step
 	commits     []wire.WaitMode
 	lockQueries []wire.LockQuery
@@ -142,14 +142,14 @@ func (f *fake) Settle(_ context.Context, id, branch string, s wire.Settlement) (
 	return t, nil
 }
 
-func (f *fake) RetryBranch(_ context.Context, id, branch string) (wire.Retried, error) {
+func (f *fake) RetryBranch(_ context.Context, id, branch string) (wire.RetryResult, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.notes = append(f.notes, "retry "+id+"/"+branch)
-	return wire.Retried{Transaction: fullTransaction(), Asked: 1, Error: "status 500"}, nil
+	return wire.RetryResult{Transaction: fullTransaction(), Called: 1, Error: "status 500"}, nil
 }
 
-func (f *fake) RepublishMessage(ctx context.Context, id, branch string) (wire.Retried, error) {
+func (f *fake) RepublishMessage(ctx context.Context, id, branch string) (wire.RetryResult, error) {
 	return f.RetryBranch(ctx, id, branch)
 }
 
@@ -161,11 +161,11 @@ func (f *fake) AcceptBroker(_ context.Context, q wire.BrokerChange) (wire.Servic
 
 func (f *fake) ReleaseCluster(context.Context) (wire.Cluster, error) { return f.move("release") }
 
-func (f *fake) Wake(_ context.Context, service string) (wire.Waking, error) {
+func (f *fake) Wake(_ context.Context, service string) (wire.WakeResult, error) {
 	if service != "ledger-a" {
-		return wire.Waking{}, reason.New(reason.NotFound, "", "no service %q", service)
+		return wire.WakeResult{}, reason.New(reason.NotFound, "", "no service %q", service)
 	}
-	return wire.Waking{Service: fullService(), Asked: 3, Answered: 2, Error: "connection refused"}, nil
+	return wire.WakeResult{Service: fullService(), Called: 3, Responded: 2, Error: "connection refused"}, nil
 }
 
 func (f *fake) PutService(_ context.Context, s wire.ServiceSpec) (wire.Service, error) {
@@ -204,7 +204,7 @@ func (f *fake) RemoveInstance(context.Context, wire.InstanceRef) (wire.Service, 
 	return fullService(), nil
 }
 
-func (f *fake) Begin(_ context.Context, b wire.Beginning) (wire.Transaction, error) {
+func (f *fake) Begin(_ context.Context, b wire.BeginRequest) (wire.Transaction, error) {
 	f.mu.Lock()
 	f.begins = append(f.begins, b)
 	f.mu.Unlock()
@@ -436,12 +436,12 @@ func (f *fake) ExportHistory(context.Context, wire.ExportQuery) (wire.ExportPage
 
 func (f *fake) HistoryStatus(context.Context) ([]wire.NodeHistory, error) {
 	return []wire.NodeHistory{
-		{Member: "n1@1", Name: "n1", Answered: true, Archive: &wire.Archive{
+		{Member: "n1@1", Name: "n1", Responded: true, Archive: &wire.Archive{
 			MaxAge: time.Hour, MaxBytes: 2 << 30, Bytes: 4096, Records: 7, Oldest: someTime, CompleteSince: someTime, Gaps: someGaps, Trimmed: someTime, Damaged: "/data/history.damaged",
 		}},
-		{Member: "n2@2", Name: "n2", Answered: true, Archive: &wire.Archive{Failure: "the disk is full"}},
-		{Member: "n3@3", Name: "n3", Answered: true, Archive: &wire.Archive{Off: true}},
-		{Member: "n4@4", Name: "n4", Answered: true},
+		{Member: "n2@2", Name: "n2", Responded: true, Archive: &wire.Archive{Failure: "the disk is full"}},
+		{Member: "n3@3", Name: "n3", Responded: true, Archive: &wire.Archive{Off: true}},
+		{Member: "n4@4", Name: "n4", Responded: true},
 		{Member: "n5@5", Name: "n5"},
 	}, nil
 }

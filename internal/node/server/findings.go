@@ -49,14 +49,16 @@ func findingsJSON(snapshot *findings.Snapshot) *rest.FindingList {
 	for _, f := range snapshot.Findings {
 		one := rest.Finding{
 			Kind: string(f.Kind), Severity: string(f.Severity), Subject: f.Subject,
-			Cause: f.Cause, Since: rest.TimeOf(f.Since), Said: utf8Only(f.Said),
-			NotAffected: f.NotAffected, NextTry: rest.TimeOf(f.NextTry), Outlook: f.Outlook, Runbook: f.Kind.Runbook(),
+			Cause: f.Cause, Since: rest.TimeOf(f.Since), LastError: utf8Only(f.LastError),
+			NotAffected: f.NotAffected, NextTry: rest.TimeOf(f.NextRetry), Outlook: f.Outlook, Runbook: f.Kind.Runbook(),
 		}
 		for _, a := range f.Affected {
 			one.Affected = append(one.Affected, rest.Affected{Count: uint32(a.Count), Text: a.String(), List: listPath(a.Filter)})
 		}
-		for _, w := range f.Ways {
-			one.Ways = append(one.Ways, rest.WayOut{Case: w.Case, Advice: w.Advice, Command: w.Command, Action: string(w.Action), Target: w.Target})
+		for _, r := range f.Remedies {
+			one.Remedies = append(one.Remedies, rest.Remedy{
+				Case: r.Case, Advice: r.Advice, Command: r.Command, Action: string(r.Action), Target: r.Target,
+			})
 		}
 		out.Findings = append(out.Findings, one)
 	}
@@ -73,15 +75,15 @@ func findingsProto(snapshot *findings.Snapshot) *assentv1.ListFindingsResponse {
 	for _, f := range snapshot.Findings {
 		one := &assentv1.Finding{
 			Kind: string(f.Kind), Severity: string(f.Severity), Subject: f.Subject,
-			Cause: f.Cause, Since: timestamp(f.Since), Said: utf8Only(f.Said),
-			NotAffected: f.NotAffected, NextTry: timestamp(f.NextTry), Outlook: f.Outlook, Runbook: f.Kind.Runbook(),
+			Cause: f.Cause, Since: timestamp(f.Since), Said: utf8Only(f.LastError),
+			NotAffected: f.NotAffected, NextTry: timestamp(f.NextRetry), Outlook: f.Outlook, Runbook: f.Kind.Runbook(),
 		}
 		for _, a := range f.Affected {
 			one.Affected = append(one.Affected, &assentv1.Affected{Count: uint32(a.Count), Text: a.String(), List: listPath(a.Filter)})
 		}
-		for _, w := range f.Ways {
+		for _, r := range f.Remedies {
 			one.Ways = append(one.Ways,
-				&assentv1.WayOut{Case: w.Case, Advice: w.Advice, Command: w.Command, Action: string(w.Action), Target: w.Target})
+				&assentv1.WayOut{Case: r.Case, Advice: r.Advice, Command: r.Command, Action: string(r.Action), Target: r.Target})
 		}
 		out.Findings = append(out.Findings, one)
 	}

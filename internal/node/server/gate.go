@@ -128,7 +128,7 @@ func (s *Server) identify(ctx context.Context, v sender, r rule) (*access.Identi
 	}
 	identity, err := ids.Certificate(v.tls.PeerCertificates[0])
 	if err == nil {
-		s.tls.Expiries.Saw(time.Now(), expiry.Holder{Use: wire.ClientCertificate, Name: identity.Name}, "", expiry.Of(v.tls.VerifiedChains))
+		s.tls.Expiries.Record(time.Now(), expiry.Holder{Use: wire.ClientCertificate, Name: identity.Name}, "", expiry.Of(v.tls.VerifiedChains))
 	}
 	if err != nil && r.allowAnonymous {
 		return anonymous, nil // a client withholds its token until it has identified the cluster

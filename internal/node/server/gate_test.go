@@ -100,7 +100,7 @@ func newWithLogins(t *testing.T, c Coordinator, logins Logins) *withLogins {
 	log, reg, own := slog.New(slog.DiscardHandler), prometheus.NewRegistry(), certify(s.authority, time.Hour, "127.0.0.1")
 	logins.Identities = testkit.Must(login.Open(file, log))
 	s.Server = testkit.Must(New(Config{
-		Coordinator: c, ClusterID: func() string { return theCluster().ID }, Registerer: reg, Gatherer: reg, Logger: log, Logins: logins, Trail: &s.lines,
+		Coordinator: c, ClusterID: func() string { return theCluster().ID }, Registerer: reg, Gatherer: reg, Logger: log, Logins: logins, AuditLog: &s.lines,
 		TLS: &TLS{Certificate: func() *tls.Certificate { return own }, ClientAuthorities: s.authority.Pool},
 	}))
 	t.Cleanup(s.Close)

@@ -84,9 +84,9 @@ func replay(t *testing.T, name, script string) string {
 	*s.coordinator.snapshots.Get() = findings.Snapshot{ // a time in the future keeps it cached
 		At: someTime.AddDate(200, 0, 0), Cluster: theCluster(), Missing: []string{"locks"},
 		Findings: []findings.Finding{{
-			Kind: findings.ServiceSilent, Severity: "critical", Subject: "ledger-a", Cause: "it is down", Since: someTime, Said: "status 502", NotAffected: "others", NextTry: someTime, Outlook: "it is retried",
+			Kind: findings.ServiceSilent, Severity: "critical", Subject: "ledger-a", Cause: "it is down", Since: someTime, LastError: "status 502", NotAffected: "others", NextRetry: someTime, Outlook: "it is retried",
 			Affected: []findings.Affected{{Count: 2, Filter: findings.Filter{List: findings.Transactions, Service: "ledger-a"}}},
-			Ways:     []findings.Way{{Case: "it is back", Advice: "retry now", Command: "assent service wake ledger-a", Action: "wake", Target: "ledger-a"}},
+			Remedies: []findings.Remedy{{Case: "it is back", Advice: "retry now", Command: "assent service wake ledger-a", Action: "wake", Target: "ledger-a"}},
 		}},
 	}
 	conn := dial(t, s)
@@ -265,12 +265,12 @@ func (r *recorder) Settle(ctx context.Context, id, branch string, s wire.Settlem
 	return t, r.record("Settle", id, branch, s)
 }
 
-func (r *recorder) RetryBranch(ctx context.Context, id, branch string) (wire.Retried, error) {
+func (r *recorder) RetryBranch(ctx context.Context, id, branch string) (wire.RetryResult, error) {
 	v, _ := r.fake.RetryBranch(ctx, id, branch)
 	return v, r.record("RetryBranch", id, branch)
 }
 
-func (r *recorder) Begin(ctx context.Context, b wire.Beginning) (wire.Transaction, error) {
+func (r *recorder) Begin(ctx context.Context, b wire.BeginRequest) (wire.Transaction, error) {
 	t, _ := r.fake.Begin(ctx, b)
 	return t, r.record("Begin", b)
 }
@@ -325,7 +325,7 @@ func (r *recorder) RenewInstance(_ context.Context, at wire.InstanceRef) (time.D
 	return 30 * time.Second, r.record("RenewInstance", at)
 }
 
-func (r *recorder) RepublishMessage(ctx context.Context, id, branch string) (wire.Retried, error) {
+func (r *recorder) RepublishMessage(ctx context.Context, id, branch string) (wire.RetryResult, error) {
 	v, _ := r.fake.RepublishMessage(ctx, id, branch)
 	return v, r.record("RepublishMessage", id, branch)
 }
@@ -345,7 +345,7 @@ func (r *recorder) RemoveInstance(_ context.Context, at wire.InstanceRef) (wire.
 	return s, r.record("RemoveInstance", at)
 }
 
-func (r *recorder) Wake(ctx context.Context, service string) (wire.Waking, error) {
+func (r *recorder) Wake(ctx context.Context, service string) (wire.WakeResult, error) {
 	v, _ := r.fake.Wake(ctx, service)
 	return v, r.record("Wake", service)
 }

@@ -54,9 +54,9 @@ func (g *guard) outOfScope(c *caller, roles access.Role, kind, name string) erro
 
 func (c *caller) operates() bool { return c.Has(access.Operate) }
 
-// as returns a context that identifies the caller to the coordinator. The request may access the caller's
+// inContext returns a context that identifies the caller to the coordinator. The request may access the caller's
 // own transactions, and any others that reach allows.
-func (c *caller) as(ctx context.Context, reach wire.Caller) context.Context {
+func (c *caller) inContext(ctx context.Context, reach wire.Caller) context.Context {
 	if c.Name == "" {
 		reach = wire.Caller{}
 	}
@@ -64,10 +64,10 @@ func (c *caller) as(ctx context.Context, reach wire.Caller) context.Context {
 	return wire.WithCaller(ctx, reach)
 }
 
-func (c *caller) own(ctx context.Context) context.Context { return c.as(ctx, wire.Caller{}) }
+func (c *caller) own(ctx context.Context) context.Context { return c.inContext(ctx, wire.Caller{}) }
 
 func (c *caller) all(ctx context.Context) context.Context {
-	return c.as(ctx, wire.Caller{Others: true})
+	return c.inContext(ctx, wire.Caller{Others: true})
 }
 
 // redact returns t as the caller may see it. If there is an error, it removes payloads and results for every

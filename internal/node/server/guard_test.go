@@ -101,8 +101,8 @@ func (c *indiscreet) Settle(context.Context, string, string, wire.Settlement) (w
 	return c.t, c.err
 }
 
-func (c *indiscreet) RetryBranch(context.Context, string, string) (wire.Retried, error) {
-	return wire.Retried{Transaction: c.t, Error: canary}, c.err
+func (c *indiscreet) RetryBranch(context.Context, string, string) (wire.RetryResult, error) {
+	return wire.RetryResult{Transaction: c.t, Error: canary}, c.err
 }
 
 func (c *indiscreet) Transactions(context.Context, wire.ListQuery) (wire.TransactionPage, error) {
@@ -128,8 +128,8 @@ func (c *indiscreet) Services(context.Context) ([]wire.Service, error) {
 	return []wire.Service{c.s}, nil
 }
 
-func (c *indiscreet) Wake(context.Context, string) (wire.Waking, error) {
-	return wire.Waking{Service: c.s, Error: canary}, nil
+func (c *indiscreet) Wake(context.Context, string) (wire.WakeResult, error) {
+	return wire.WakeResult{Service: c.s, Error: canary}, nil
 }
 
 func TestDataIsRedactedByRole(t *testing.T) {

@@ -62,8 +62,8 @@ func readyPage(s *Server, _ *method) http.Handler {
 func agentsReadyPage(s *Server, _ *method) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := s.health()
-		if h.Ready && s.stateObjection != nil {
-			if objection := s.stateObjection(); objection != "" {
+		if h.Ready && s.rolloutBlocker != nil {
+			if objection := s.rolloutBlocker(); objection != "" {
 				h.Ready, h.Message = false, objection
 			}
 		}
@@ -105,8 +105,8 @@ func (s *Server) health() wire.Health {
 	return h
 }
 
-func healthJSON(h *wire.Health) *rest.HealthAnswer {
-	out := &rest.HealthAnswer{Status: "ok", Message: h.Message}
+func healthJSON(h *wire.Health) *rest.HealthResponse {
+	out := &rest.HealthResponse{Status: "ok", Message: h.Message}
 	for _, s := range h.Shards {
 		out.Shards = append(out.Shards, rest.ShardHealth(s))
 	}

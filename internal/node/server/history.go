@@ -210,7 +210,7 @@ func (g *guard) HistoryStatus(ctx context.Context) ([]wire.NodeHistory, error) {
 // archiveOf returns the name of the state of a node's archive, and the archive, which is never nil.
 func archiveOf(n *wire.NodeHistory) (state string, _ *wire.Archive) {
 	switch a := n.Archive; {
-	case !n.Answered:
+	case !n.Responded:
 		return "unreachable", &wire.Archive{}
 	case a == nil:
 		return "unsupported", &wire.Archive{}

@@ -35,9 +35,9 @@ type Limits struct {
 	// MaxRequestBytesInFlight limits the bodies of requests in flight. Submissions are rejected above it,
 	// and steps larger than smallBytes at 1/8 more.
 	MaxRequestBytesInFlight int64
-	// MaxAnswerBytesInFlight limits the large responses that clients have not read yet. Above it, read
+	// MaxResponseBytesInFlight limits the large responses that clients have not read yet. Above it, read
 	// requests wait and are eventually rejected.
-	MaxAnswerBytesInFlight int64
+	MaxResponseBytesInFlight int64
 }
 
 // DefaultLimits returns the documented limits. `assent serve` derives the limits on connections and
@@ -62,10 +62,10 @@ func DefaultLimits() Limits {
 		WriteTimeout:      10 * time.Second,
 		IdleTimeout:       2 * time.Minute,
 
-		MaxConnections:          20_000,
-		MaxRequestsInFlight:     20_000,
-		MaxRequestBytesInFlight: 256 << 20,
-		MaxAnswerBytesInFlight:  128 << 20,
+		MaxConnections:           20_000,
+		MaxRequestsInFlight:      20_000,
+		MaxRequestBytesInFlight:  256 << 20,
+		MaxResponseBytesInFlight: 128 << 20,
 	}
 }
 
@@ -88,7 +88,7 @@ func (l Limits) withDefaults() Limits {
 	fill(&l.MaxConnections, d.MaxConnections)
 	fill(&l.MaxRequestsInFlight, d.MaxRequestsInFlight)
 	fill(&l.MaxRequestBytesInFlight, d.MaxRequestBytesInFlight)
-	fill(&l.MaxAnswerBytesInFlight, d.MaxAnswerBytesInFlight)
+	fill(&l.MaxResponseBytesInFlight, d.MaxResponseBytesInFlight)
 	return l
 }
 

@@ -56,7 +56,7 @@ func TestErrorsOmitResultsWhenUnreadResponsesFillTheirMemory(t *testing.T) {
 	f := &fake{submit: func(context.Context, wire.Submission) (wire.Transaction, error) {
 		return returned(someID, mib/2), reason.New(reason.OutcomeUnknown, "retry", "no decision yet")
 	}}
-	s := newServer(t, f, Limits{MaxAnswerBytesInFlight: mib})
+	s := newServer(t, f, Limits{MaxResponseBytesInFlight: mib})
 	for unread, want := range map[int64]bool{0: false, mib: true} {
 		s.responses.writeBytes.Store(unread)
 		w := send(t, s, "POST", "/v1/transactions", someBody)
@@ -80,7 +80,7 @@ func TestLargeStepsMayExceedTheLimitOnBodiesByAnEighth(t *testing.T) {
 func TestSmallResponsesKeepResultsWhenUnreadResponsesFillTheirMemory(t *testing.T) {
 	for bytes, want := range map[int]bool{60 << 10: false, 70 << 10: true} {
 		f := &fake{submit: func(context.Context, wire.Submission) (wire.Transaction, error) { return returned(someID, bytes), nil }}
-		s := newServer(t, f, Limits{MaxAnswerBytesInFlight: mib})
+		s := newServer(t, f, Limits{MaxResponseBytesInFlight: mib})
 		s.responses.writeBytes.Store(mib)
 		w := send(t, s, "POST", "/v1/transactions", someBody)
 		omitted := strings.Contains(w.Body.String(), `"results_omitted":true`)

@@ -83,7 +83,7 @@ func (l *Limits) checkLockQuery(q *wire.LockQuery) error {
 		return err
 	}
 	if q.PageToken != "" {
-		if _, err := wire.ParseLockPlace(q.PageToken); err != nil {
+		if _, err := wire.ParseLockCursor(q.PageToken); err != nil {
 			return reason.InField(err, "page_token")
 		}
 	}

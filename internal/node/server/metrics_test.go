@@ -22,7 +22,7 @@ func (fullInbox) Service(context.Context, string) (wire.Service, error) {
 // An agent that shuts down cancels its requests, which must not make the status report an overload.
 func TestCanceledRequestDoesNotCountAsRejected(t *testing.T) {
 	reg, rejected := prometheus.NewRegistry(), 0
-	s, err := New(Config{Coordinator: fullInbox{&fake{ready: true}}, Registerer: reg, Gatherer: reg, Refused: func(reason.Code) { rejected++ }})
+	s, err := New(Config{Coordinator: fullInbox{&fake{ready: true}}, Registerer: reg, Gatherer: reg, OnReject: func(reason.Code) { rejected++ }})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -29,7 +29,7 @@ func (g *guard) CheckOrphan(ctx context.Context, q wire.OrphanQuery) (wire.Orpha
 	if err != nil {
 		return wire.OrphanCheck{}, err
 	}
-	check, err := g.next.CheckOrphan(c.as(ctx, wire.Caller{Others: true}), q)
+	check, err := g.next.CheckOrphan(c.inContext(ctx, wire.Caller{Others: true}), q)
 	if check.Service != "" && check.Error != "" && !c.Has(access.Operate) {
 		check.Error = wire.Redact(check.Error) // the rest is another service's text
 	}

@@ -113,11 +113,11 @@ func withoutResults(response any) error {
 		omitResults(a.Transaction)
 	case *assentv1.RepairReservationResponse:
 		fitTransaction(a.GetTransaction(), largeResponseBytes)
-	case *rest.Retried:
+	case *rest.RetryResult:
 		omitResults(a.Transaction)
 	case *assentv1.RetryBranchResponse:
 		fitTransaction(a.GetTransaction(), largeResponseBytes)
-	case *rest.EnlistAnswer, *assentv1.EnlistOperationsResponse:
+	case *rest.EnlistResponse, *assentv1.EnlistOperationsResponse:
 		return reason.New(reason.OutcomeUnknown, "retry the same step: it is not executed twice, and its results are returned",
 			"the step was accepted, but no memory is available for its results now")
 	}

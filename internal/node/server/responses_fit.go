@@ -50,7 +50,7 @@ func fit(response any) {
 		if n := fitting(m.GetLocks(), 0); n < len(m.GetLocks()) {
 			last := m.GetLocks()[n-1]
 			m.Locks = m.GetLocks()[:n]
-			m.NextPageToken = wire.PlaceOfLock(last.GetService(), last.GetKey(), last.GetShard()).String()
+			m.NextPageToken = wire.LockCursorOf(last.GetService(), last.GetKey(), last.GetShard()).String()
 		}
 	case *assentv1.ListDeadlocksResponse:
 		m.Deadlocks = m.GetDeadlocks()[:fitting(m.GetDeadlocks(), 0)] // keeps the most recent

@@ -140,7 +140,7 @@ func TestResponsesFitTheGRPCMessageLimit(t *testing.T) {
 	}
 	f.locks = func(q wire.LockQuery) (p wire.LockPage) {
 		for _, key := range []string{"", "a", "b"} {
-			if l := (wire.Lock{Service: "s", Key: key, Holders: many, Waiters: many}); wire.PlaceOfLock("s", key, 0).String() > q.PageToken {
+			if l := (wire.Lock{Service: "s", Key: key, Holders: many, Waiters: many}); wire.LockCursorOf("s", key, 0).String() > q.PageToken {
 				p.Locks = append(p.Locks, l)
 			}
 		}

@@ -16,9 +16,9 @@ func sizeOf(response any) int64 {
 		return int64(proto.Size(a))
 	case *rest.Transaction:
 		return int64(sizeOfTransaction(a))
-	case *rest.EnlistAnswer:
+	case *rest.EnlistResponse:
 		return int64(sizeOfTransaction(a.Transaction) + sizeOfTexts(a.Results))
-	case *rest.Retried:
+	case *rest.RetryResult:
 		return int64(sizeOfTransaction(a.Transaction))
 	case *rest.Repaired:
 		return int64(sizeOfTransaction(a.Transaction))

@@ -69,7 +69,7 @@ func TestSlowReadersHoldBoundedMemory(t *testing.T) {
 		pages.Add(1)
 		return wire.TransactionPage{Transactions: []wire.Transaction{returned(someID, 9*mib)}}
 	}}
-	s := newServer(t, f, Limits{MaxAnswerBytesInFlight: 20 * mib, WriteTimeout: time.Hour})
+	s := newServer(t, f, Limits{MaxResponseBytesInFlight: 20 * mib, WriteTimeout: time.Hour})
 	url, address := serve(t, s)
 	slow := []net.Conn{stuck(t, url), stuck(t, url)}
 	testkit.Await(t, "two responses are in flight", func() bool { return s.responses.readBytes.Load() > 18*mib })
@@ -193,7 +193,7 @@ func TestAppliedWritesAreNotRejectedForResponseSize(t *testing.T) {
 	f := &talkative{fake: &fake{ready: true}, step: returned(someID, mib)}
 	f.step.StepResults = [][]byte{[]byte("1")}
 	f.submit = func(context.Context, wire.Submission) (wire.Transaction, error) { return returned(someID, 2*mib), nil }
-	s := newServer(t, f, Limits{MaxAnswerBytesInFlight: mib})
+	s := newServer(t, f, Limits{MaxResponseBytesInFlight: mib})
 	if w := send(t, s, "POST", "/v1/transactions", someBody); w.Code != http.StatusOK || w.Body.Len() < 2*mib {
 		t.Errorf("alone: %d, %d bytes", w.Code, w.Body.Len())
 	}

@@ -37,18 +37,18 @@ type Config struct {
 
 	NoIdempotencyHeader bool // ignore that header
 
-	Refused func(reason.Code) // called for each rejected request; may be nil
+	OnReject func(reason.Code) // called for each rejected request; may be nil
 	// AgentsStarted reports whether all agents inside the node have started. It may be nil.
 	AgentsStarted func() bool
 	// LocalCommitsOff reports whether one of those cannot check the local commits that its database has had. It may be nil.
 	LocalCommitsOff func() bool
 	// HasItsVotes reports whether the node votes wherever it should. It may be nil.
 	HasItsVotes func() bool
-	// StateObjection returns why the state of the node's replicas should stop a rollout, or "". It may be nil.
-	StateObjection func() string
+	// RolloutBlocker returns why the state of the node's replicas should stop a rollout, or "". It may be nil.
+	RolloutBlocker func() string
 
-	Logins Logins
-	Trail  io.Writer // audit log: one JSON line per login, rejection and operator action; may be nil
+	Logins   Logins
+	AuditLog io.Writer // gets one JSON line per login, rejection and operator action; may be nil
 }
 
 // Server serves the API of one node.
@@ -76,7 +76,7 @@ type Server struct {
 	agentsStarted       func() bool // may be nil
 	localCommitsOff     func() bool // likewise
 	hasItsVotes         func() bool // likewise
-	stateObjection      func() string
+	rolloutBlocker      func() string
 
 	logins Logins
 	rates  *rates
@@ -102,18 +102,18 @@ func New(cfg Config) (*Server, error) {
 		exemplars: cfg.Exemplars, log: cfg.Logger, version: cfg.Version,
 		crossOrigin: http.NewCrossOriginProtection(), hosts: cfg.Hosts, tls: cfg.TLS, idleWorkers: make(chan func()), configFile: cfg.ConfigFile,
 		noIdempotencyHeader: cfg.NoIdempotencyHeader, agentsStarted: cfg.AgentsStarted,
-		localCommitsOff: cfg.LocalCommitsOff, hasItsVotes: cfg.HasItsVotes, stateObjection: cfg.StateObjection,
+		localCommitsOff: cfg.LocalCommitsOff, hasItsVotes: cfg.HasItsVotes, rolloutBlocker: cfg.RolloutBlocker,
 	}
 	if s.hosts == nil {
 		s.hosts = NewHosts(HostHint, cfg.Logger)
 	}
-	s.logins, s.rates, s.audit = cfg.Logins, newRates(cfg.Logins.SubmitRate, cfg.Logins.SubmitBurst), newAuditLog(cfg.Trail)
+	s.logins, s.rates, s.audit = cfg.Logins, newRates(cfg.Logins.SubmitRate, cfg.Logins.SubmitBurst), newAuditLog(cfg.AuditLog)
 	s.coordinator = newGuard(newListLimiter(cfg.Coordinator), s.audit)
 	s.admission = &admission{limits: &s.limits}
-	s.responses = newResponseBudget(s.limits.MaxAnswerBytesInFlight)
+	s.responses = newResponseBudget(s.limits.MaxResponseBytesInFlight)
 	s.connections = newConnections(&s.limits, s.log)
 	var err error
-	if s.meters, err = newMeters(cfg.Registerer, cfg.Refused, s); err != nil {
+	if s.meters, err = newMeters(cfg.Registerer, cfg.OnReject, s); err != nil {
 		return nil, fmt.Errorf("register API metrics: %w", err)
 	}
 	s.ended, s.end = context.WithCancel(context.Background())

@@ -22,7 +22,7 @@ type serviceCoordinator interface {
 	Services(ctx context.Context) ([]wire.Service, error)
 	DeleteService(ctx context.Context, name string) (wire.Service, error)
 	AcceptBroker(ctx context.Context, q wire.BrokerChange) (wire.Service, error)
-	Wake(ctx context.Context, service string) (wire.Waking, error)
+	Wake(ctx context.Context, service string) (wire.WakeResult, error)
 }
 
 var serviceMethods = []method{
@@ -45,7 +45,7 @@ var serviceMethods = []method{
 	},
 	{
 		name: "WakeService", rule: needs(access.Register | access.Operate), verb: http.MethodPost, pattern: "/v1/services/{name}:wake",
-		serve: bind(noBody, noFields[*assentv1.WakeServiceRequest], (*Server).wakeService, wakingJSON, wakingProto),
+		serve: bind(noBody, noFields[*assentv1.WakeServiceRequest], (*Server).wakeService, wakeResultJSON, wakeResultProto),
 	},
 	{
 		name: "AcceptBroker", rule: needs(access.Operate), verb: http.MethodPost, pattern: "/v1/services/{name}:accept-broker",
@@ -255,14 +255,14 @@ func (g *guard) AcceptBroker(ctx context.Context, q wire.BrokerChange) (wire.Ser
 	return c.redactedService(s), err
 }
 
-func (s *Server) wakeService(ctx context.Context, p params, _ none) (wire.Waking, error) {
+func (s *Server) wakeService(ctx context.Context, p params, _ none) (wire.WakeResult, error) {
 	return s.coordinator.Wake(ctx, p.service)
 }
 
-func (g *guard) Wake(ctx context.Context, service string) (wire.Waking, error) {
+func (g *guard) Wake(ctx context.Context, service string) (wire.WakeResult, error) {
 	c, err := g.allow(ctx, "WakeService", service)
 	if err != nil {
-		return wire.Waking{}, err
+		return wire.WakeResult{}, err
 	}
 	w, err := g.next.Wake(c.all(ctx), service)
 	g.audit.action(c, service, "", err)
@@ -270,13 +270,13 @@ func (g *guard) Wake(ctx context.Context, service string) (wire.Waking, error) {
 	return w, err
 }
 
-func wakingJSON(w *wire.Waking) *rest.Waking {
-	return &rest.Waking{Service: *serviceJSON(&w.Service), Asked: uint32(w.Asked), Answered: uint32(w.Answered), Error: w.Error}
+func wakeResultJSON(w *wire.WakeResult) *rest.WakeResult {
+	return &rest.WakeResult{Service: *serviceJSON(&w.Service), Asked: uint32(w.Called), Answered: uint32(w.Responded), Error: w.Error}
 }
 
-func wakingProto(w *wire.Waking) *assentv1.WakeServiceResponse {
+func wakeResultProto(w *wire.WakeResult) *assentv1.WakeServiceResponse {
 	return &assentv1.WakeServiceResponse{
-		Service: serviceProto(&w.Service), Asked: uint32(w.Asked), Answered: uint32(w.Answered), Error: utf8Only(w.Error),
+		Service: serviceProto(&w.Service), Asked: uint32(w.Called), Answered: uint32(w.Responded), Error: utf8Only(w.Error),
 	}
 }
 
@@ -325,7 +325,7 @@ func serviceJSON(s *wire.Service) *rest.Service {
 		UnchangedOperations: s.UnchangedOperations, Zone: s.Zone, OwnWatermark: s.OwnWatermark,
 		RequireOutcome: s.RequireOutcome, Warnings: s.Warnings,
 		Health: rest.ServiceHealth{
-			AnsweredAt: rest.TimeOf(s.Health.Answered), Failures: uint32(s.Health.Failures),
+			AnsweredAt: rest.TimeOf(s.Health.Responded), Failures: uint32(s.Health.Failures),
 			FailingSince: rest.TimeOf(s.Health.FailingSince), LastError: s.Health.LastError, Cause: string(s.Health.Cause),
 			InFlight: uint32(s.Health.InFlight), Waiting: uint32(s.Health.Waiting), RetryAt: rest.TimeOf(s.Health.RetryAt),
 			Outbox: uint32(s.Health.Outbox), Stuck: uint32(s.Health.Stuck), QueuedMessages: uint32(s.Health.QueuedMessages),
@@ -361,7 +361,7 @@ func serviceProto(s *wire.Service) *assentv1.Service {
 		UnchangedOperations: s.UnchangedOperations, Zone: s.Zone, OwnWatermark: s.OwnWatermark,
 		RequireOutcome: s.RequireOutcome, Warnings: s.Warnings,
 		Health: &assentv1.ServiceHealth{
-			AnsweredAt: timestamp(s.Health.Answered), Failures: uint32(s.Health.Failures), FailingSince: timestamp(s.Health.FailingSince),
+			AnsweredAt: timestamp(s.Health.Responded), Failures: uint32(s.Health.Failures), FailingSince: timestamp(s.Health.FailingSince),
 			LastError: utf8Only(s.Health.LastError), Cause: string(s.Health.Cause), InFlight: uint32(s.Health.InFlight),
 			Waiting: uint32(s.Health.Waiting), RetryAt: timestamp(s.Health.RetryAt),
 			Outbox: uint32(s.Health.Outbox), Stuck: uint32(s.Health.Stuck), QueuedMessages: uint32(s.Health.QueuedMessages),

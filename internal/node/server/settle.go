@@ -18,8 +18,8 @@ import (
 type settleCoordinator interface {
 	Resolve(ctx context.Context, id string, r wire.Resolution) (wire.Transaction, error)
 	Settle(ctx context.Context, id, branch string, s wire.Settlement) (wire.Transaction, error)
-	RetryBranch(ctx context.Context, id, branch string) (wire.Retried, error)
-	RepublishMessage(ctx context.Context, id, branch string) (wire.Retried, error)
+	RetryBranch(ctx context.Context, id, branch string) (wire.RetryResult, error)
+	RepublishMessage(ctx context.Context, id, branch string) (wire.RetryResult, error)
 	RepairReservation(ctx context.Context, q wire.Repair) (wire.Repaired, error)
 	CheckOrphan(ctx context.Context, q wire.OrphanQuery) (wire.OrphanCheck, error)
 }
@@ -143,28 +143,28 @@ func (g *guard) Settle(ctx context.Context, id, branch string, s wire.Settlement
 	return g.redact(c, t, err)
 }
 
-func (s *Server) retryBranch(ctx context.Context, p params, _ none) (wire.Retried, error) {
+func (s *Server) retryBranch(ctx context.Context, p params, _ none) (wire.RetryResult, error) {
 	return s.coordinator.RetryBranch(ctx, p.id, p.branch)
 }
 
-func (g *guard) RetryBranch(ctx context.Context, id, branch string) (wire.Retried, error) {
+func (g *guard) RetryBranch(ctx context.Context, id, branch string) (wire.RetryResult, error) {
 	return g.retry(ctx, "RetryBranch", id, branch, g.next.RetryBranch)
 }
 
-func (s *Server) republishMessage(ctx context.Context, p params, _ none) (wire.Retried, error) {
+func (s *Server) republishMessage(ctx context.Context, p params, _ none) (wire.RetryResult, error) {
 	return s.coordinator.RepublishMessage(ctx, p.id, p.branch)
 }
 
-func (g *guard) RepublishMessage(ctx context.Context, id, branch string) (wire.Retried, error) {
+func (g *guard) RepublishMessage(ctx context.Context, id, branch string) (wire.RetryResult, error) {
 	return g.retry(ctx, "RepublishMessage", id, branch, g.next.RepublishMessage)
 }
 
 func (g *guard) retry(
-	ctx context.Context, method, id, branch string, next func(context.Context, string, string) (wire.Retried, error),
-) (wire.Retried, error) {
+	ctx context.Context, method, id, branch string, next func(context.Context, string, string) (wire.RetryResult, error),
+) (wire.RetryResult, error) {
 	c, err := g.allow(ctx, method)
 	if err != nil {
-		return wire.Retried{}, err
+		return wire.RetryResult{}, err
 	}
 	r, err := next(c.all(ctx), id, branch)
 	g.audit.action(c, id+"/"+branch, "", err)
@@ -175,15 +175,17 @@ func (g *guard) retry(
 	return r, err
 }
 
-func retriedJSON(r *wire.Retried) *rest.Retried {
-	return &rest.Retried{Transaction: oneTransactionJSON(&r.Transaction), Asked: uint32(r.Asked), Answered: uint32(r.Answered), Error: r.Error}
+func retriedJSON(r *wire.RetryResult) *rest.RetryResult {
+	return &rest.RetryResult{
+		Transaction: oneTransactionJSON(&r.Transaction), Asked: uint32(r.Called), Answered: uint32(r.Responded), Error: r.Error,
+	}
 }
 
-func retriedProto(r *wire.Retried) *assentv1.RetryBranchResponse {
+func retriedProto(r *wire.RetryResult) *assentv1.RetryBranchResponse {
 	return &assentv1.RetryBranchResponse{
 		Transaction: transactionProto(&r.Transaction),
-		Asked:       uint32(r.Asked),
-		Answered:    uint32(r.Answered),
+		Asked:       uint32(r.Called),
+		Answered:    uint32(r.Responded),
 		Error:       utf8Only(r.Error),
 	}
 }

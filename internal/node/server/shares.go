@@ -18,9 +18,9 @@ func (a *admission) takeShare(w workClass, identity string, connections int64) (
 		return func() {}, nil
 	}
 	limit := int64(a.limits.MaxRequestsInFlight)
-	requests := flow.Places(limit, limit-a.requests.Load())
+	requests := flow.NewPool(limit, limit-a.requests.Load())
 	limit = a.limits.connectionsForNewWork()
-	conns := flow.Places(limit, limit-a.connections.Load())
+	conns := flow.NewPool(limit, limit-a.connections.Load())
 	s := &a.shares
 	s.mu.Lock()
 	defer s.mu.Unlock()

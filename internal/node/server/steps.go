@@ -14,7 +14,7 @@ import (
 )
 
 type stepCoordinator interface {
-	Begin(ctx context.Context, b wire.Beginning) (wire.Transaction, error)
+	Begin(ctx context.Context, b wire.BeginRequest) (wire.Transaction, error)
 	Enlist(ctx context.Context, id string, s wire.Step) (wire.Transaction, error)
 	Commit(ctx context.Context, id string, wait wire.WaitMode) (wire.Transaction, error)
 	Heartbeat(ctx context.Context, id string) (wire.Transaction, error)
@@ -68,7 +68,7 @@ func optional(text string) *string {
 }
 
 func (s *Server) beginTransaction(ctx context.Context, p params, b *rest.BeginBody) (submitted, error) {
-	begin, err := s.limits.beginning(b, p.traceParent)
+	begin, err := s.limits.beginRequest(b, p.traceParent)
 	if err != nil {
 		return submitted{}, err
 	}
@@ -79,8 +79,8 @@ func (s *Server) beginTransaction(ctx context.Context, p params, b *rest.BeginBo
 	return submitted{Transaction: t, warnings: p.idempotency.ignored(begin.IdempotencyKey, warnHeaderOnBegin)}, nil
 }
 
-func (l *Limits) beginning(b *rest.BeginBody, traceParent string) (wire.Beginning, error) {
-	begin := wire.Beginning{TraceParent: traceParent, Labels: b.Labels}
+func (l *Limits) beginRequest(b *rest.BeginBody, traceParent string) (wire.BeginRequest, error) {
+	begin := wire.BeginRequest{TraceParent: traceParent, Labels: b.Labels}
 	if err := wire.CheckLabels(begin.Labels); err != nil {
 		return begin, err
 	}
@@ -114,7 +114,7 @@ func (l *Limits) beginning(b *rest.BeginBody, traceParent string) (wire.Beginnin
 	return begin, err
 }
 
-func (g *guard) Begin(ctx context.Context, b wire.Beginning) (wire.Transaction, error) {
+func (g *guard) Begin(ctx context.Context, b wire.BeginRequest) (wire.Transaction, error) {
 	var services []string
 	if b.Check != nil {
 		services = append(services, b.Check.Service)
@@ -236,9 +236,9 @@ func (g *guard) Enlist(ctx context.Context, id string, s wire.Step) (wire.Transa
 	return seen, nil
 }
 
-func stepJSON(t *wire.Transaction) *rest.EnlistAnswer {
+func stepJSON(t *wire.Transaction) *rest.EnlistResponse {
 	results, ok := allEmbeddable(t.StepResults, maxDepth)
-	return &rest.EnlistAnswer{Transaction: oneTransactionJSON(t), Results: results, ResultsOmitted: !ok}
+	return &rest.EnlistResponse{Transaction: oneTransactionJSON(t), Results: results, ResultsOmitted: !ok}
 }
 
 func stepProto(t *wire.Transaction) *assentv1.EnlistOperationsResponse {

@@ -59,7 +59,7 @@ func TestInvalidStoredValuesDoNotBreakResponses(t *testing.T) {
 				if r.shown {
 					want = c.value
 				}
-				if err := rest.DecodeAnswer(w.Body.Bytes(), new(any)); err != nil || w.Code != r.status || strings.Count(w.Body.String(), want) != r.values {
+				if err := rest.DecodeResponse(w.Body.Bytes(), new(any)); err != nil || w.Code != r.status || strings.Count(w.Body.String(), want) != r.values {
 					t.Errorf("%s %s: %d %.400s (%v)", r.method, r.path, w.Code, w.Body, err)
 				}
 			}

@@ -12,9 +12,9 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/trace"
 )
 
-// Answering starts an agent's span as a child of a call's trace context, and returns the function that
+// StartAgentSpan starts an agent's span as a child of a call's trace context, and returns the function that
 // ends it. An agent never starts a trace of its own.
-func (t *Tracer) Answering(service, phase, stored string) (end func()) {
+func (t *Tracer) StartAgentSpan(service, phase, stored string) (end func()) {
 	if t == nil || stored == "" {
 		return func() {}
 	}
@@ -24,7 +24,7 @@ func (t *Tracer) Answering(service, phase, stored string) (end func()) {
 	}
 	from := time.Now()
 	return func() {
-		span.Send(Facts{
+		span.Send(SpanData{
 			Name: "agent " + phase, Kind: otel.SpanKindServer, From: from, To: time.Now(),
 			Attributes: []attribute.KeyValue{attribute.String("assent.service", service)},
 		})
@@ -39,7 +39,7 @@ func (t *Tracer) Handler(service string, h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch phase := path.Base(r.URL.Path); phase {
 		case "execute", "prepare", "vote", "commit", "rollback", "status": // callers must not be able to choose span names
-			defer t.Answering(service, phase, trace.Of(r.Header["Traceparent"], r.Header["Tracestate"]))()
+			defer t.StartAgentSpan(service, phase, trace.Of(r.Header["Traceparent"], r.Header["Tracestate"]))()
 		}
 		h.ServeHTTP(w, r)
 	})

@@ -23,8 +23,8 @@ type Span struct {
 	state        string // the client's tracestate
 }
 
-// Facts are the contents of a span.
-type Facts struct {
+// SpanData holds the contents of a span.
+type SpanData struct {
 	Name       string
 	Kind       otel.SpanKind // zero means internal
 	From, To   time.Time
@@ -75,8 +75,8 @@ func (s *Span) Child(which string) *Span {
 	return &Span{tracer: s.tracer, self: derive(s.self, s.seed(which)), parent: s.self, state: s.state}
 }
 
-// Sequel is like Child, but starts a new trace with a link to s.
-func (s *Span) Sequel(which string) *Span {
+// LinkedRoot is like Child, but starts a new trace with a link to s.
+func (s *Span) LinkedRoot(which string) *Span {
 	return &Span{tracer: s.tracer, self: derive(otel.SpanContext{}, s.seed(which)), links: []otel.Link{{SpanContext: s.self}}}
 }
 
@@ -90,7 +90,7 @@ func (s *Span) Context() string {
 }
 
 // Send queues the span for the collector.
-func (s *Span) Send(f Facts) {
+func (s *Span) Send(f SpanData) {
 	ctx := context.WithValue(otel.ContextWithSpanContext(context.Background(), s.parent), fixedIDs{}, s)
 	_, span := s.tracer.tracer.Start(ctx, f.Name,
 		otel.WithSpanKind(f.Kind), otel.WithTimestamp(f.From), otel.WithAttributes(f.Attributes...), otel.WithLinks(s.links...))

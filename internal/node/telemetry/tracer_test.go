@@ -79,7 +79,7 @@ func TestIDsArePinned(t *testing.T) {
 func TestFollowUpTraceLinksToItsTransaction(t *testing.T) {
 	c := newCollector(t)
 	whole := newTracer(t, io.Discard).Transaction(txnid.ID{}, sampled)
-	whole.Sequel("1").Send(telemetry.Facts{Name: "late"})
+	whole.LinkedRoot("1").Send(telemetry.SpanData{Name: "late"})
 	s := c.span("", "late")
 	if traceOf(s) == clientTrace || len(s.Links) != 1 || whole.Context() != "00-"+hex.EncodeToString(s.Links[0].TraceId)+"-"+hex.EncodeToString(s.Links[0].SpanId)+"-01" {
 		t.Error(s)
@@ -90,7 +90,7 @@ func TestDisabledTracingAllocatesNothing(t *testing.T) {
 	off := newTracer(t, io.Discard)
 	if n := testing.AllocsPerRun(100, func() {
 		off.Transaction(txnid.ID{1}, sampled)
-		off.Answering("bank", "prepare", sampled)()
+		off.StartAgentSpan("bank", "prepare", sampled)()
 	}); n != 0 {
 		t.Errorf("%v allocations", n)
 	}

@@ -39,7 +39,7 @@ func sendOneSpan(t *testing.T, log *slog.Logger) {
 		log.Error("tracing is off", "error", err)
 	}
 	if span := tracer.Transaction(txnid.ID{}, sampled); span != nil {
-		span.Send(telemetry.Facts{Name: "span"})
+		span.Send(telemetry.SpanData{Name: "span"})
 	}
 	tracer.Close()
 }

@@ -33,8 +33,8 @@ func New(unixMs uint64, random [10]byte) ID {
 	return id
 }
 
-// At returns id with its home changed to the given shard, altering rand_a as little as possible.
-func (id ID) At(shard, shards uint32) ID {
+// WithHome returns id with its home changed to the given shard, altering rand_a as little as possible.
+func (id ID) WithHome(shard, shards uint32) ID {
 	a := uint32(id[6]&0x0f)<<8 | uint32(id[7])
 	a = a - a%shards + shard
 	if a > 0xfff {
@@ -44,17 +44,17 @@ func (id ID) At(shard, shards uint32) ID {
 	return id
 }
 
-// Dated returns id with its timestamp replaced.
-func (id ID) Dated(unixMs uint64) ID { return New(unixMs, [10]byte(id[6:])) }
+// WithTimestamp returns id with its timestamp replaced.
+func (id ID) WithTimestamp(unixMs uint64) ID { return New(unixMs, [10]byte(id[6:])) }
 
-// Beside returns id changed to have the same home as other, for any number of shards.
-func (id ID) Beside(other ID) ID { return id.At(other.Shard(Homes), Homes) }
+// WithHomeOf returns id changed to have the same home as other, for any number of shards.
+func (id ID) WithHomeOf(other ID) ID { return id.WithHome(other.Shard(Homes), Homes) }
 
 // ForKey returns id changed to have the home of an idempotency key: its rand_a bits are the first 12 bits of the
 // key's SHA-256. SDKs implement the same rule, so it must never change.
 func (id ID) ForKey(key string) ID {
 	sum := sha256.Sum256([]byte(key))
-	return id.At(uint32(binary.BigEndian.Uint16(sum[:])>>4), Homes)
+	return id.WithHome(uint32(binary.BigEndian.Uint16(sum[:])>>4), Homes)
 }
 
 // Floor returns the smallest id of a millisecond. Every id with an earlier timestamp is less than it.

@@ -53,10 +53,10 @@ func TestParseRejectsNonCanonicalForms(t *testing.T) {
 	}
 }
 
-func TestBesideKeepsTwoIDsOnTheSameShard(t *testing.T) {
+func TestWithHomeOfKeepsTwoIDsOnTheSameShard(t *testing.T) {
 	for a := range 1 << 12 {
 		first := New(1, [10]byte{byte(a >> 8), byte(a), 0xff})
-		id := New(2, [10]byte{0x0f, 0xff, 0x12}).Beside(first)
+		id := New(2, [10]byte{0x0f, 0xff, 0x12}).WithHomeOf(first)
 		for shards := uint32(1); shards <= 300; shards += 13 {
 			if id.Shard(shards) != first.Shard(shards) || id.UnixMs() != 2 || id[8] != 0x92 {
 				t.Fatalf("%s beside %s", id, first)

@@ -44,9 +44,9 @@ func (e *AuditEntry) Token() string {
 	return fmt.Sprintf(auditToken, e.At.UnixMilli(), e.Shard, e.Number)
 }
 
-// Behind decodes the page token into the previous page's last entry, with only the fields that
+// After decodes the page token into the previous page's last entry, with only the fields that
 // AuditOrder needs. It returns nil for the first page.
-func (q *AuditQuery) Behind() (*AuditEntry, *reason.Error) {
+func (q *AuditQuery) After() (*AuditEntry, *reason.Error) {
 	if q.PageToken == "" {
 		return nil, nil
 	}
@@ -55,7 +55,7 @@ func (q *AuditQuery) Behind() (*AuditEntry, *reason.Error) {
 	_, err := fmt.Sscanf(q.PageToken, auditToken, &ms, &e.Shard, &e.Number)
 	e.At = time.UnixMilli(ms)
 	if err != nil || e.Token() != q.PageToken {
-		return nil, NotAToken(q.PageToken)
+		return nil, InvalidPageToken(q.PageToken)
 	}
 	return &e, nil
 }

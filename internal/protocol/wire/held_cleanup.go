@@ -9,8 +9,8 @@ type HeldCleanup struct {
 	// WaitsAt names the service at which the transaction has unfinished work. It is empty if the transaction is still
 	// open, and so may call any service.
 	WaitsAt string `json:"WaitsAt"`
-	// Behind is how far the service's watermark is behind that of the transaction's shard.
-	Behind time.Duration `json:"Behind"`
+	// Lag is how far the service's watermark is behind that of the transaction's shard.
+	Lag time.Duration `json:"Behind"`
 
 	// These are estimates from the calls of the current leaders.
 	Records       int `json:"Records"` // kept only because of such transactions
@@ -19,8 +19,8 @@ type HeldCleanup struct {
 
 // Add merges another hold on the same service. The result names the transaction that is furthest behind.
 func (h *HeldCleanup) Add(o HeldCleanup) {
-	if o.Behind > h.Behind {
-		h.Transaction, h.WaitsAt, h.Behind = o.Transaction, o.WaitsAt, o.Behind
+	if o.Lag > h.Lag {
+		h.Transaction, h.WaitsAt, h.Lag = o.Transaction, o.WaitsAt, o.Lag
 	}
 	h.Records += o.Records
 	h.RecordsPerDay += o.RecordsPerDay

@@ -160,8 +160,8 @@ type ExportPage struct {
 type NodeHistory struct {
 	Member string // same as Member.ID
 	Name   string
-	// Answered is false if the member is down or too slow.
-	Answered bool
+	// Responded is false if the member is down or too slow.
+	Responded bool
 	// Archive is nil if the member did not respond, or runs a version without history.
 	Archive *Archive
 }

@@ -60,4 +60,4 @@ func CheckLabel(name, value string) error {
 func (s *Submission) Labeled() bool { return len(s.Labels) > 0 }
 
 // Labeled is like Submission.Labeled.
-func (b *Beginning) Labeled() bool { return len(b.Labels) > 0 }
+func (b *BeginRequest) Labeled() bool { return len(b.Labels) > 0 }

@@ -6,13 +6,13 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/failure"
 )
 
-// A service must have had this many calls of a kind within Recent. Fewer are noise.
+// A service must have had this many calls of a kind within RecentWindow. Fewer are noise.
 const (
 	minFailedPrepares = 10
 	minRateLimited    = 10
 )
 
-// RecentCalls describes the calls to a service within Recent. It shows the problems that ServiceHealth.Failures hides,
+// RecentCalls describes the calls to a service within RecentWindow. It shows the problems that ServiceHealth.Failures hides,
 // because any successful call resets that count.
 type RecentCalls struct {
 	Calls       int `json:"Calls,omitzero"`

@@ -2,9 +2,9 @@ package wire
 
 import "time"
 
-// Recent is the window that the counts in Vitals cover. The actual window is between five sixths of it
+// RecentWindow is the period that the counts in Vitals cover. The actual window is between five sixths of it
 // and all of it.
-const Recent = time.Minute
+const RecentWindow = time.Minute
 
 // AcceptDivergedCommand begins the way back for a shard in which every replica is set aside, and AcceptDivergedHint describes it.
 const (
@@ -29,10 +29,10 @@ type Vitals struct {
 	// DirectoryGone means that it runs, but its replicas have stopped and exist only in its memory. It is likewise always set.
 	DirectoryGone bool `json:"DirectoryGone,omitzero"`
 
-	// Answered is false if the member is down, too slow, or runs an earlier version. The fields below
+	// Responded is false if the member is down, too slow, or runs an earlier version. The fields below
 	// are then zero.
-	Answered bool      `json:"Answered"`
-	Started  time.Time `json:"Started"`
+	Responded bool      `json:"Answered"`
+	Started   time.Time `json:"Started"`
 
 	LogWrites    int            `json:"LogWrites"`  // recent synced writes
 	LogLatency   time.Duration  `json:"LogLatency"` // their 99th percentile latency
@@ -41,8 +41,8 @@ type Vitals struct {
 	Unusable     []UnusableFile `json:"Unusable"`
 	Exposed      []UnusableFile `json:"Exposed,omitzero"` // world-readable files with secrets; they are used anyway
 	// recent API rejections at a limit, by reason: OVERLOADED, OUTBOX_FULL, TOO_MANY_WAITERS
-	Refusals map[string]int `json:"Refusals"`
-	NoKeys   map[string]int `json:"NoKeys"` // recent operations without keys, by service
+	Rejections map[string]int `json:"Refusals"`
+	NoKeys     map[string]int `json:"NoKeys"` // recent operations without keys, by service
 
 	Presented []PresentedCertificate `json:"Presented,omitzero"` // earliest first; the list is capped
 

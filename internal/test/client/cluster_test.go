@@ -49,7 +49,7 @@ func (m *machine) url() string { return "http://" + m.http }
 func (m *machine) start(founders []*machine, join string) error {
 	cfg := node.Config{
 		Data: m.dir, Name: m.name, Founders: map[string]string{}, Join: join, HTTP: m.http, Peer: m.peer, AdvertiseHTTP: m.tells,
-		Cluster: cluster.Config{LeaderPatience: 2 * time.Second, StatusEvery: 50 * time.Millisecond, DownAfter: 500 * time.Millisecond, BalanceEvery: 50 * time.Millisecond},
+		Cluster: cluster.Config{LeaderTimeout: 2 * time.Second, StatusEvery: 50 * time.Millisecond, DownAfter: 500 * time.Millisecond, BalanceEvery: 50 * time.Millisecond},
 		Log:     replog.Config{OnFatal: func(err error) { panic(err) }},
 	}
 	if join == "" {
@@ -260,7 +260,7 @@ func TestLastSurvivingNodeReportsFindings(t *testing.T) {
 	defer http.DefaultClient.CloseIdleConnections()
 	look := func() (list rest.FindingList) {
 		status, body := testkit.Send(t.Context(), t, http.MethodGet, members[0].url()+"/v1/findings", "")
-		if err := rest.DecodeAnswer([]byte(body), &list); err != nil || status != http.StatusOK {
+		if err := rest.DecodeResponse([]byte(body), &list); err != nil || status != http.StatusOK {
 			t.Fatalf("%s: %v", body, err)
 		}
 		return list

@@ -158,7 +158,7 @@ func (o *orders) audit(ctx context.Context, at *serveproc.Process) (missing, arc
 			Next         string               `json:"next_page_token"`
 			History      rest.HistoryCoverage `json:"history"`
 		}
-		if err := rest.DecodeAnswer(body, &page); err != nil {
+		if err := rest.DecodeResponse(body, &page); err != nil {
 			o.t.Fatal(err)
 		}
 		for _, got := range page.Transactions {
@@ -197,7 +197,7 @@ func (o *orders) awaitWhole(ctx context.Context, at *serveproc.Process) {
 		if err != nil {
 			return err
 		}
-		if err := rest.DecodeAnswer(body, &status); err != nil {
+		if err := rest.DecodeResponse(body, &status); err != nil {
 			o.t.Fatal(err)
 		}
 		for _, n := range status.Nodes {

@@ -53,7 +53,7 @@ func newDivergence(t *testing.T, nodes int, checks string) divergence {
 	at := " --url " + d.Nodes[0].URL
 	d.o.await("service put mail --action send="+mailbox(t)+at, 0)
 	for shard := range uint32(2) {
-		submit := func(args string) { d.o.await("txn submit --id "+driver.NewID().At(shard, 2).String()+args+at, 0) }
+		submit := func(args string) { d.o.await("txn submit --id "+driver.NewID().WithHome(shard, 2).String()+args+at, 0) }
 		submit(" --op mail/send=1 --label note=as-written")
 		testkit.NoError(t, d.Converged(ctx))
 		for range 2 { // together they exceed --snapshot-bytes

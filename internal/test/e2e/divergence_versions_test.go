@@ -28,7 +28,7 @@ var divergenceFlags = []string{"--snapshot-bytes", "1MiB", "--log-level", "debug
 func sendMail(o operator, n *serveproc.Process, at, shards uint32, count uint64, size int) {
 	for range count {
 		post(o.ctx, o.t, n, "/v1/transactions", fmt.Sprintf(`{"id":%q,"operations":[{"service":"mail","action":"send","payload":%q}]}`,
-			driver.NewID().At(at, shards), strings.Repeat("x", size)))
+			driver.NewID().WithHome(at, shards), strings.Repeat("x", size)))
 	}
 }
 
@@ -48,7 +48,7 @@ func TestOnlyNodeIsRolledBackAfterAVerdict(t *testing.T) {
 			n := serve(o.ctx, t, old, filepath.Join(t.TempDir(), "data"), slices.Concat(flags, divergenceFlags, []string{"--shards", "2"})...)
 			url := " --url " + n.URL
 			o.await("service put mail --action send="+mailbox(t)+url, 0)
-			o.run("txn submit --op mail/send=1 --label note=as-written --id "+driver.NewID().At(1, 2).String()+url, 0)
+			o.run("txn submit --op mail/send=1 --label note=as-written --id "+driver.NewID().WithHome(1, 2).String()+url, 0)
 			for at := range uint32(2) {
 				snapshotAll(o, []*serveproc.Process{n}, at, 2)
 				sendMail(o, n, at, 2, shard.DefaultConfig().HashCheckEntries, 1)

@@ -249,7 +249,7 @@ func (n *neighbourhood) work(ctx context.Context, all *sync.WaitGroup) {
 			ops = append(ops, assent.Operation{Service: service, Payload: 1, Locks: []assent.Lock{{Key: key}}})
 		}
 		at := client
-		return n.caller.submit(ctx, &at, driver.NewID().At(home, neighbourShards).String(), ops, timeout)
+		return n.caller.submit(ctx, &at, driver.NewID().WithHome(home, neighbourShards).String(), ops, timeout)
 	}
 	paced := func(pace time.Duration, f func()) {
 		all.Go(func() {

@@ -91,7 +91,7 @@ func (s *testShop) oneCurl() {
 	curl := func(request string) (t rest.Transaction) {
 		out, err := exec.CommandContext(s.t.Context(), "curl", "-sS", "--noproxy", "*", "-H", "Content-Type: application/json", "-d", request, s.Cluster.Nodes[0].URL+"/v1/transactions").Output()
 		s.ok(err)
-		if s.ok(rest.DecodeAnswer(out, &t)); t.State == "" {
+		if s.ok(rest.DecodeResponse(out, &t)); t.State == "" {
 			s.t.Fatalf("curl: %s", out)
 		}
 		return t

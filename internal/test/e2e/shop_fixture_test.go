@@ -446,5 +446,5 @@ func (s *testShop) post(path string, body, response any) {
 	if s.ok(err); r.StatusCode != http.StatusOK {
 		s.t.Fatalf("%s: %s: status %d: %s", s.doing, path, r.StatusCode, text)
 	}
-	s.ok(rest.DecodeAnswer(text, response))
+	s.ok(rest.DecodeResponse(text, response))
 }

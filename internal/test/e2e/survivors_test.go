@@ -160,7 +160,7 @@ func TestSurvivorWithAnUncommittedTailIsRestored(t *testing.T) {
 		o.await("service put "+bank+urls+" --prepare-timeout 1m"+at(c.Nodes[0]), 0)
 	}
 	o.await("service put mail --action send="+server.URL+"/mail/send"+at(c.Nodes[0]), 0)
-	mail, transfer := driver.NewID().At(1, 2).String(), driver.NewID().At(0, 2).String()
+	mail, transfer := driver.NewID().WithHome(1, 2).String(), driver.NewID().WithHome(0, 2).String()
 	o.await(`txn submit --op mail/send="receipt" --id `+mail+at(c.Nodes[0]), 0)
 	o.await("txn submit --wait none --timeout 5m --op debit=-30 --op credit=30 --id "+transfer+at(c.Nodes[0]), 0)
 	select {

@@ -30,10 +30,10 @@ func (o Outcome) String() string {
 
 // Told returns the participant's response to a call and the resulting state of the branch. For the
 // prepare of an unknown branch it returns Indefinite: the caller must then do the work and vote.
-func (o Outcome) Told(phase shard.Phase) (shard.AnswerKind, Outcome) {
+func (o Outcome) Told(phase shard.Phase) (shard.ResponseKind, Outcome) {
 	switch phase {
 	case shard.PhasePrepare:
-		return [...]shard.AnswerKind{
+		return [...]shard.ResponseKind{
 			Nothing: shard.Indefinite, Prepared: shard.VoteYes, Committed: shard.VoteYes,
 			RolledBack: shard.VoteNo, Refused: shard.VoteNo, ReadOnly: shard.VoteReadOnly,
 		}[o], o
@@ -42,14 +42,14 @@ func (o Outcome) Told(phase shard.Phase) (shard.AnswerKind, Outcome) {
 		case Prepared, Committed:
 			return shard.Acknowledged, Committed
 		case RolledBack, Refused:
-			return shard.SaysRolledBack, o
+			return shard.ReportsRolledBack, o
 		case Nothing, ReadOnly, Done, Undone: // the participant never promised to commit
 		}
-		return shard.SaysUnknown, o
+		return shard.ReportsUnknown, o
 	case shard.PhaseRollback:
 		switch o {
 		case Committed:
-			return shard.SaysCommitted, o
+			return shard.ReportsCommitted, o
 		case Refused:
 			return shard.Acknowledged, o
 		case Nothing, Prepared, RolledBack, ReadOnly, Done, Undone:
@@ -64,7 +64,7 @@ func (o Outcome) Told(phase shard.Phase) (shard.AnswerKind, Outcome) {
 // Acted is the counterpart of Told for the do and undo of an action. For the do of an unknown action it
 // returns Indefinite: the caller must then do the work or refuse. A participant that stores the call's
 // idempotency key responds to a retry as it did to the first attempt, without repeating the work.
-func (o Outcome) Acted(phase shard.Phase) (shard.AnswerKind, Outcome) {
+func (o Outcome) Acted(phase shard.Phase) (shard.ResponseKind, Outcome) {
 	switch {
 	case phase == shard.PhaseDo && o == Done:
 		return shard.Executed, o
@@ -83,7 +83,7 @@ func (o Outcome) Acted(phase shard.Phase) (shard.AnswerKind, Outcome) {
 func (o Outcome) InDoubt() bool { return o == Prepared }
 
 // Voted returns the state of a branch after the participant has cast the given vote.
-func Voted(vote shard.AnswerKind, onePhase bool) Outcome {
+func Voted(vote shard.ResponseKind, onePhase bool) Outcome {
 	switch {
 	case vote == shard.VoteNo:
 		return Refused
@@ -97,11 +97,11 @@ func Voted(vote shard.AnswerKind, onePhase bool) Outcome {
 
 // Contradicts reports whether a response shows that the coordinator or the participant has violated the
 // contract.
-func Contradicts(c *shard.Call, answer shard.AnswerKind) bool {
+func Contradicts(c *shard.Call, answer shard.ResponseKind) bool {
 	switch answer { //nolint:exhaustive // the other responses are consistent with the call
-	case shard.SaysUnknown, shard.SaysRolledBack:
+	case shard.ReportsUnknown, shard.ReportsRolledBack:
 		return true
-	case shard.SaysCommitted: // a one-phase transaction is revoked without knowing whether it has committed
+	case shard.ReportsCommitted: // a one-phase transaction is revoked without knowing whether it has committed
 		return !c.OnePhase
 	}
 	return false

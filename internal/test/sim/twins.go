@@ -151,10 +151,10 @@ func derivedFrom(s *txn.State) []any {
 		}
 	})
 	slices.Sort(services)
-	values := []any{s.Live(), s.OwedBytes(), s.UndoBytes(), s.Mail(), s.LockWaiters(), s.Forgotten()}
+	values := []any{s.Live(), s.KeptPayloadBytes(), s.UndoBytes(), s.TotalOutboxSize(), s.LockWaiters(), s.ForgottenBelow()}
 	for _, name := range services {
-		messages, size := s.MailAt(name)
-		values = append(values, name, s.OpenAt(name), messages, size, s.QueuedAt(name), s.ForgottenAt(name), s.ForgottenActions(name))
+		messages, size := s.OutboxSize(name)
+		values = append(values, name, s.OpenAt(name), messages, size, s.QueuedAt(name), s.ForgottenBelowAt(name), s.ForgottenActions(name))
 	}
 	return values
 }

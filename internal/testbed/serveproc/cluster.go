@@ -118,22 +118,22 @@ func (c *Cluster) Others(but *Process) []*Process {
 }
 
 // Health fetches the node's /healthz response.
-func (p *Process) Health(ctx context.Context) (*rest.HealthAnswer, error) {
+func (p *Process) Health(ctx context.Context) (*rest.HealthResponse, error) {
 	body, err := p.Get(ctx, "/healthz")
 	if err != nil {
 		return nil, err
 	}
-	h := &rest.HealthAnswer{}
-	return h, rest.DecodeAnswer(body, h)
+	h := &rest.HealthResponse{}
+	return h, rest.DecodeResponse(body, h)
 }
 
 const healthTimeout = 300 * time.Millisecond
 
 // healths returns the health of each node, or nil for one that does not respond within healthTimeout.
-func (c *Cluster) healths(ctx context.Context) []*rest.HealthAnswer {
+func (c *Cluster) healths(ctx context.Context) []*rest.HealthResponse {
 	ctx, cancel := context.WithTimeout(ctx, healthTimeout)
 	defer cancel()
-	list := make([]*rest.HealthAnswer, len(c.Nodes))
+	list := make([]*rest.HealthResponse, len(c.Nodes))
 	var all sync.WaitGroup
 	for i, n := range c.Nodes {
 		all.Go(func() {

@@ -26,8 +26,8 @@ func TestOnlyFirstAttemptsGetTheShardsPartOfAHighLimit(t *testing.T) {
 
 func TestEndedMessagesAreFreed(t *testing.T) {
 	o := New(Config{Backoff: backoff.Of[int64](50, 100)}, host{})
-	o.Post(1, Ref{}, "mail", "send", 0)
-	o.Answer(2, Ref{}, Response{Attempt: 1})
+	o.Add(1, Ref{}, "mail", "send", 0)
+	o.HandleResponse(2, Ref{}, Response{Attempt: 1})
 	o.Cancel(3, Ref{})
 	o.End(Ref{}, "mail")
 	if left := len(o.queues) + len(o.messages) + o.due.Len() + len(o.failing); left != 0 {

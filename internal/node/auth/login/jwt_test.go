@@ -58,7 +58,7 @@ func TestInvalidJWTsAreRejected(t *testing.T) {
 	} {
 		b.expect(what, token, refused)
 	}
-	if known, unknown := sso.Asked.Load(), other.Asked.Load(); known != 2 || unknown != 0 {
+	if known, unknown := sso.Requests.Load(), other.Requests.Load(); known != 2 || unknown != 0 {
 		t.Errorf("%d requests to the issuer and %d to an unlisted one, want 2 and 0", known, unknown)
 	}
 }
@@ -197,14 +197,14 @@ func TestIssuersTokenGoesToNoOtherHost(t *testing.T) {
 	sso.KeysURL.Store(new(other.URL + kubernetesKeysPath))
 	b, _ := withTokenFile(t, sso, "secret")
 	b.expect("Kubernetes names another address", sso.Sign(nil), "sso#shop")
-	if other.Asked.Load() != 0 {
+	if other.Requests.Load() != 0 {
 		t.Error("the other address was contacted")
 	}
 
 	sso.KeysURL.Store(new(other.URL + "/keys"))
 	b, _ = withTokenFile(t, sso, "secret")
 	b.expect("keys on another host", other.Sign(claims{"iss": sso.URL}), "sso#shop")
-	if seen := *other.Seen.Load(); seen != "" {
+	if seen := *other.LastAuthorization.Load(); seen != "" {
 		t.Errorf("the other host received %q", seen)
 	}
 }

@@ -103,8 +103,8 @@ func (ids *Identities) current(maxAge time.Duration) *table {
 	return ids.table.Load()
 }
 
-// Trouble returns the error that keeps the file's current content from taking effect, or nil.
-func (ids *Identities) Trouble() error {
+// ReloadError returns the error that keeps the file's current content from taking effect, or nil.
+func (ids *Identities) ReloadError() error {
 	ids.current(0)
 	ids.mu.Lock()
 	defer ids.mu.Unlock()

@@ -202,10 +202,10 @@ func TestEditStaysWithinTheSizeLimit(t *testing.T) {
 	if err := AddToken(b.file, "new", []string{"read"}, hash); err == nil || !strings.Contains(err.Error(), "was not changed") {
 		t.Fatalf("adding to a full file: %v", err)
 	}
-	testkit.NoError(t, b.Trouble())
+	testkit.NoError(t, b.ReloadError())
 	b.expect("after the rejected edit", token, "shop")
 	_, err := RevokeTokens(b.file, "shop", 0)
-	testkit.NoError(t, errors.Join(err, b.Trouble()))
+	testkit.NoError(t, errors.Join(err, b.ReloadError()))
 	b.expect("revoked", token, refused)
 }
 

@@ -43,7 +43,7 @@ func port(t *testing.T, b *book, member, cluster string, config *tls.Config) *Po
 	p.Handle(map[string]Handler{
 		"echo": func(_ context.Context, from Caller, body []byte) ([]byte, error) {
 			who := from.Member
-			if from.Stranger {
+			if from.Foreign {
 				who += " (stranger)"
 			}
 			return append([]byte(who+": "), body...), nil
@@ -154,7 +154,7 @@ func TestCallersAreRecognizedAfterJoining(t *testing.T) {
 		return cluster
 	}})
 	young.Handle(map[string]Handler{"known": func(_ context.Context, from Caller, _ []byte) ([]byte, error) {
-		if from.Stranger {
+		if from.Foreign {
 			return []byte("no"), nil
 		}
 		return []byte("yes"), nil

@@ -38,7 +38,7 @@ func (c *conn) noteHangup(err error) {
 // proxy may reset the connections of a healthy member.
 func (p *Port) Down(ctx context.Context, member string) bool {
 	p.mu.Lock()
-	address := p.dialled[member].at
+	address := p.lastDials[member].at
 	p.mu.Unlock()
 	if address == "" || p.connectedFrom(member) {
 		return false

@@ -74,7 +74,7 @@ func TestRenamingZonesCrowdsNoShard(t *testing.T) {
 			}
 		}
 		w := &world{t: t, v: View{Members: zoned(strings.Join(names, " "), ""), Replicas: 3 + 2*r.IntN(2)}}
-		for i, voters := range Found(w.v.Members, 12, w.v.Replicas) {
+		for i, voters := range InitialVoters(w.v.Members, 12, w.v.Replicas) {
 			w.v.Shards = append(w.v.Shards, Shard{ID: uint32(i), Voters: voters, Want: voters})
 		}
 		renamed := []string{"a", "ab", "abc"}[r.IntN(3)]
@@ -184,13 +184,13 @@ func TestEveryShardSurvivesAnyOfThreeZones(t *testing.T) {
 			continue
 		}
 		text := strings.Join(names, " ")
-		for _, voters := range Found(zoned(text, ""), 12, 3) {
+		for _, voters := range InitialVoters(zoned(text, ""), 12, 3) {
 			if len(voters) != 3 || fullestZone(voters) != 1 {
 				t.Fatalf("%s found a shard with %v", text, voters)
 			}
 		}
 		w := &world{t: t, v: View{Members: members(text), Replicas: 3}}
-		for i, voters := range Found(w.v.Members, 12, 3) {
+		for i, voters := range InitialVoters(w.v.Members, 12, 3) {
 			w.v.Shards = append(w.v.Shards, Shard{ID: uint32(i), Voters: voters})
 		}
 		w.settle(r)
@@ -215,7 +215,7 @@ func TestZonesHoldThroughChurn(t *testing.T) {
 		for range w.v.Replicas + r.IntN(3) {
 			join()
 		}
-		for i, voters := range Found(w.v.Members, 1+r.IntN(12), w.v.Replicas) {
+		for i, voters := range InitialVoters(w.v.Members, 1+r.IntN(12), w.v.Replicas) {
 			w.v.Shards = append(w.v.Shards, Shard{ID: uint32(i), Voters: voters, Want: voters})
 		}
 		w.expectBestZones()

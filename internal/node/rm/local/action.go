@@ -76,8 +76,8 @@ func executed(result json.RawMessage) rm.Result {
 	switch err := json.Compact(&compact, result); {
 	case err != nil:
 		return indefinite("the result of the action is not valid JSON")
-	case compact.Len() > rm.MaxAnswerBytes:
-		r.Unusable, r.Reason = true, fmt.Sprintf("the result is over the limit of %d bytes", rm.MaxAnswerBytes)
+	case compact.Len() > rm.MaxResponseBytes:
+		r.Unusable, r.Reason = true, fmt.Sprintf("the result is over the limit of %d bytes", rm.MaxResponseBytes)
 	case compact.String() != "null":
 		r.Results[0] = compact.Bytes()
 	}

@@ -51,7 +51,7 @@ func TestInProcessActionResultsAreClassified(t *testing.T) {
 	}{
 		"done":                     {rm.Do, false, fakeActions{result: `{ "room": 7 }`}, rm.Result{Kind: rm.Executed, Results: [][]byte{[]byte(`{"room":7}`)}}},
 		"done without a result":    {rm.Do, true, fakeActions{result: "null"}, rm.Result{Kind: rm.Executed, Results: none}},
-		"result too large":         {rm.Do, false, fakeActions{result: strings.Repeat("1", rm.MaxAnswerBytes+1)}, rm.Result{Kind: rm.Executed, Results: none, Unusable: true}},
+		"result too large":         {rm.Do, false, fakeActions{result: strings.Repeat("1", rm.MaxResponseBytes+1)}, rm.Result{Kind: rm.Executed, Results: none, Unusable: true}},
 		"result not JSON":          {rm.Do, false, fakeActions{result: "{"}, rm.Result{Reason: "not valid JSON"}},
 		"refused":                  {rm.Do, false, fakeActions{err: no}, rm.Result{Kind: rm.Refused, Reason: "sold out", Definite: true}},
 		"refused after the commit": {rm.Do, true, fakeActions{err: no}, rm.Result{Kind: rm.Refused, Reason: "sold out"}},
@@ -82,7 +82,7 @@ func TestOtherActionsAtTheSameAddressGoOverHTTP(t *testing.T) {
 	const base = "http://" + host + "/assent/actions/"
 	e.Actions = map[string]rm.Action{"book": actionAt(base + "mail"), "mail": actionAt(base + "mail"), "other": actionAt(base + "other")}
 	for action, phase := range map[string]rm.Phase{"book": rm.Do, "mail": rm.Undo, "other": rm.Do} {
-		if r, handled := here.Ask(&queue.Attempt{}, &rm.Call{Phase: phase, Service: "bank", Action: action}, &e); handled {
+		if r, handled := here.Send(&queue.Attempt{}, &rm.Call{Phase: phase, Service: "bank", Action: action}, &e); handled {
 			t.Errorf("%s %s: %+v", phase, action, r)
 		}
 	}

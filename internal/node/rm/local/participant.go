@@ -70,8 +70,8 @@ func (p *Participant) call(ctx context.Context, c *rm.Call, mayReadOnly bool) rm
 	return indefinite("the call has an unknown phase")
 }
 
-// voting is implemented by resources that vote on branches which applications have prepared themselves.
-type voting interface {
+// votingResource is implemented by resources that vote on branches which applications have prepared themselves.
+type votingResource interface {
 	Vote(ctx context.Context, c *participant.Call) (participant.Vote, error)
 }
 
@@ -80,7 +80,7 @@ func (p *Participant) prepare(ctx context.Context, c *rm.Call, mayReadOnly bool)
 	call.OnePhase, call.Executed, call.MayWait, call.DecidedBy = c.OnePhase, int(c.Executed), c.MayWait, c.DecidedBy
 	prepare := p.resource.Prepare
 	if c.Own {
-		r, ok := p.resource.(voting)
+		r, ok := p.resource.(votingResource)
 		if !ok {
 			return indefinite("this service has no own branches")
 		}
@@ -106,13 +106,13 @@ func (p *Participant) prepare(ctx context.Context, c *rm.Call, mayReadOnly bool)
 	return withResults(r, v.Results)
 }
 
-// executing is implemented by resources that can execute operations before prepare.
-type executing interface {
+// executingResource is implemented by resources that can execute operations before prepare.
+type executingResource interface {
 	Execute(ctx context.Context, c *participant.Call) (participant.Execution, error)
 }
 
 func (p *Participant) execute(ctx context.Context, c *rm.Call) rm.Result {
-	r, ok := p.resource.(executing)
+	r, ok := p.resource.(executingResource)
 	if !ok {
 		return rm.Result{Kind: rm.Refused, Reason: participant.ReasonExecuteUnsupported}
 	}
@@ -221,8 +221,8 @@ func withResults(r rm.Result, results []json.RawMessage) rm.Result {
 	for _, v := range r.Results {
 		size += len(v)
 	}
-	if size > rm.MaxAnswerBytes {
-		return indefinite(fmt.Sprintf("results over the limit of %d bytes", rm.MaxAnswerBytes))
+	if size > rm.MaxResponseBytes {
+		return indefinite(fmt.Sprintf("results over the limit of %d bytes", rm.MaxResponseBytes))
 	}
 	return r
 }

@@ -48,17 +48,17 @@ func (t *Transport) Serve(host string, p *Participant) {
 	t.served[host] = p
 }
 
-// Ask implements queue.Transport. The participant's context ends at the attempt's deadline. Ask waits even for a
+// Send implements queue.Transport. The participant's context ends at the attempt's deadline. Send waits even for a
 // participant that ignores the deadline, since the participant's work may still take effect.
 //
-// An action may be registered at the participant's address although the participant does not serve that action. Ask
+// An action may be registered at the participant's address although the participant does not serve that action. Send
 // leaves such an action to the HTTP transport.
-func (t *Transport) Ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Result, handled bool) {
+func (t *Transport) Send(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Result, handled bool) {
 	p := t.at(e.URL(c))
-	if p == nil || c.Phase.Acts() && !p.servesAction(c, e.URL(c)) {
+	if p == nil || c.Phase.IsAction() && !p.servesAction(c, e.URL(c)) {
 		return r, false
 	}
-	defer t.Tracer.Answering(c.Service, c.Phase.String(), c.TraceParent)()
+	defer t.Tracer.StartAgentSpan(c.Service, c.Phase.String(), c.TraceParent)()
 	ctx, cancel := a.Context(t.ctx)
 	defer cancel()
 	defer func() {
@@ -68,7 +68,7 @@ func (t *Transport) Ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 	}()
 	r = p.call(ctx, c, e.ReadOnly)
 	r.Responded, r.Identity = true, c.Identity // no other program can be in between
-	if r.Kind == rm.Indefinite && ctx.Err() != nil && t.ctx.Err() == nil && a.Hurried() == "" {
+	if r.Kind == rm.Indefinite && ctx.Err() != nil && t.ctx.Err() == nil && a.AbandonReason() == "" {
 		r = rm.TimedOut(c.Phase, a.Timeout())
 	}
 	return r, true

@@ -54,7 +54,7 @@ func TestResponsesAreValidated(t *testing.T) {
 	}
 	ending := func(o participant.Outcome) participant.Resource { return &fake{outcome: o} }
 	executing := func(x participant.Execution) participant.Resource { return &executor{execution: x} }
-	one, long := json.RawMessage("1"), json.RawMessage(strings.Repeat("1", rm.MaxAnswerBytes))
+	one, long := json.RawMessage("1"), json.RawMessage(strings.Repeat("1", rm.MaxResponseBytes))
 	for _, c := range []struct {
 		name  string
 		phase rm.Phase
@@ -138,7 +138,7 @@ func TestActionsGoOverHTTP(t *testing.T) {
 	here, _, e := served(t, &fake{})
 	e.Actions = map[string]rm.Action{"book": {DoURL: "http://" + host + "/book", UndoURL: "http://" + host + "/cancel"}}
 	for _, phase := range []rm.Phase{rm.Do, rm.Undo} {
-		if r, handled := here.Ask(&queue.Attempt{}, &rm.Call{Phase: phase, Service: "bank", Action: "book"}, &e); handled {
+		if r, handled := here.Send(&queue.Attempt{}, &rm.Call{Phase: phase, Service: "bank", Action: "book"}, &e); handled {
 			t.Errorf("%s: %+v", phase, r)
 		}
 	}

@@ -13,8 +13,8 @@ type Attempt struct {
 	mu        sync.Mutex
 	timeout   time.Duration
 	deadline  time.Time
-	abandoned time.Time // upper bound on deadline; zero if not hurried
-	why       string    // the reason for hurrying
+	abandoned time.Time // upper bound on deadline; zero if not abandoned
+	why       string    // the reason for abandoning the attempt
 	announced bool      // the service knows the deadline, so it cannot be extended
 	waits     Deadliner // what the attempt is currently blocked on, or nil
 }
@@ -37,7 +37,7 @@ func (a *Attempt) begin(timeout time.Duration) *Attempt {
 }
 
 // Timeout returns the timeout with which the request started.
-func (a *Attempt) Timeout() time.Duration { return a.timeout } // only begin writes it, and never during Ask
+func (a *Attempt) Timeout() time.Duration { return a.timeout } // only begin writes it, and never during Send
 
 // Deadline returns the request's current deadline.
 func (a *Attempt) Deadline() time.Time {
@@ -88,19 +88,19 @@ func (a *Attempt) Leave() {
 func (a *Attempt) Context(parent context.Context) (ctx context.Context, cancel context.CancelFunc) {
 	ctx, end := context.WithCancel(parent)
 	timer := time.AfterFunc(time.Until(a.Deadline()), end)
-	_ = a.Take(timed{timer}) // cannot fail
+	_ = a.Take(timerDeadliner{timer}) // cannot fail
 	return ctx, func() {
-		a.Leave() // before stopping the timer, so that hurry cannot restart it
+		a.Leave() // before stopping the timer, so that abandon cannot restart it
 		timer.Stop()
 		end()
 	}
 }
 
-// timed adapts a timer to Deadliner.
-type timed struct{ *time.Timer }
+// timerDeadliner adapts a timer to Deadliner.
+type timerDeadliner struct{ *time.Timer }
 
 // SetDeadline implements Deadliner.
-func (d timed) SetDeadline(t time.Time) error {
+func (d timerDeadliner) SetDeadline(t time.Time) error {
 	d.Reset(time.Until(t))
 	return nil
 }
@@ -125,8 +125,8 @@ func (a *Attempt) abandon(why string) {
 	}
 }
 
-// Hurried returns why the deadline was shortened, or "" if it was not.
-func (a *Attempt) Hurried() string {
+// AbandonReason returns why the deadline was shortened, or "" if it was not.
+func (a *Attempt) AbandonReason() string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.why

@@ -1,6 +1,6 @@
 // Package queue decides when a participant is called, independent of the protocol.
 //
-//	Call ──► queue of the service ──► slot ──► Transport.Ask ──► done(Result)
+//	Call ──► queue of the service ──► slot ──► Transport.Send ─► done(Result)
 //	         finish before prepare    at most      one request       exactly once
 //	         both bounded             MaxInFlight  with a timeout
 //

@@ -104,14 +104,14 @@ func hasHung(r *rm.Result, took time.Duration) bool {
 func (q *Queue) observe(j *job, in *rm.Instance, r *rm.Result, hung bool) {
 	c := j.call
 	// An error response may be about one message. That must not move an exclusive service to another instance.
-	failed := r.Kind == rm.Indefinite && (r.Undelivered || r.TimedOut || r.Unavailable || !j.end.Exclusive)
-	abandoned := r.Kind == rm.Indefinite && j.attempt.Hurried() != ""
+	failed := r.Kind == rm.Indefinite && (r.Undelivered || r.TimedOut || r.Unavailable || !j.endpoint.Exclusive)
+	abandoned := r.Kind == rm.Indefinite && j.attempt.AbandonReason() != ""
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	switch f := q.failures[c.Service][in.Name]; {
 	case abandoned:
 		// That is no failure. But if transactions end before their calls time out, nothing else shows a hang.
-		if hung && serves(&j.service.end, j) {
+		if hung && serves(&j.service.endpoint, j) {
 			q.healthOf(c.Service, in.Name).hangs = true
 		}
 	case c.IsProbe():
@@ -120,7 +120,7 @@ func (q *Queue) observe(j *job, in *rm.Instance, r *rm.Result, hung bool) {
 	case failed:
 		q.healthOf(c.Service, in.Name).fail(q.nowUs(), r, hung)
 	case f != nil && (!f.unavailable || c.Phase != rm.Validate):
-		q.recovered(c.Service, in.Name, j.end.Exclusive)
+		q.recovered(c.Service, in.Name, j.endpoint.Exclusive)
 	}
 }
 

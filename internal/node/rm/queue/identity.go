@@ -43,7 +43,7 @@ const nameless = "-"
 // its own.
 func sourceOf(instance string, c *rm.Call, e *rm.Endpoint) source {
 	instance = cmp.Or(instance, nameless)
-	if !c.Phase.Acts() {
+	if !c.Phase.IsAction() {
 		return source{instance, e.CommitURL[:max(strings.LastIndexByte(e.CommitURL, '/'), 0)]}
 	}
 	url := e.Actions[c.Action].DoURL
@@ -86,7 +86,7 @@ func (s *echoes) verify(instance string, c *rm.Call, e *rm.Endpoint, serviceMs u
 		s.record(c.Service, from, e, serviceMs)
 	case r.Identity != "":
 		return rm.Misdirected(r, rm.WithURL("it has the identity of other data", e.URL(c)))
-	case r.Kind != rm.Indefinite && r.Kind != rm.Done && !c.Phase.Acts():
+	case r.Kind != rm.Indefinite && r.Kind != rm.Done && !c.Phase.IsAction():
 		// Only a participant sends a vote or an outcome, and it checks the identity in the call.
 	case s.required(c.Service, from, e):
 		out := rm.Misdirected(r, rm.WithURL("it lacks the header "+rm.IdentityHeader+", which earlier responses had", e.URL(c)))

@@ -14,12 +14,12 @@ import (
 // route sends a call to the service's instances in turn, until one takes it. The result is Undelivered only if
 // the call has reached none of them.
 func (q *Queue) route(j *job) rm.Result {
-	if len(j.end.Instances) == 0 {
-		return q.send(j, "", &j.end)
+	if len(j.endpoint.Instances) == 0 {
+		return q.send(j, "", &j.endpoint)
 	}
 	var out rm.Result
 	for n, in := range q.candidates(j) {
-		if n > 0 && j.attempt.Hurried() != "" {
+		if n > 0 && j.attempt.AbandonReason() != "" {
 			break
 		}
 		q.mu.Lock()
@@ -43,7 +43,7 @@ func (q *Queue) route(j *job) rm.Result {
 
 // candidates returns the instances that can take the call, in the order in which to try them. It is never empty.
 func (q *Queue) candidates(j *job) []*rm.Instance {
-	c, all := j.call, j.end.Instances
+	c, all := j.call, j.endpoint.Instances
 	list := make([]*rm.Instance, 0, len(all))
 	for _, strict := range [...]bool{true, false} {
 		for i := range all {
@@ -78,14 +78,14 @@ func (q *Queue) candidates(j *job) []*rm.Instance {
 	})
 	// The calls of a branch start at the same instance, under the same leader. Each failure moves on to the next.
 	// An exclusive service is called in the order of names, on which all nodes agree.
-	if start := binary.BigEndian.Uint64(c.Txn[8:])%(1<<31) + uint64(c.Branch); !j.end.Exclusive {
+	if start := binary.BigEndian.Uint64(c.Txn[8:])%(1<<31) + uint64(c.Branch); !j.endpoint.Exclusive {
 		list, avoided = q.nearFirst(j, list, inside, start, now), rotated(avoided, start+uint64(c.Failures))
 	} else if len(list) == 0 && failures[avoided[0].Name].unavailable { // any of them may be the first to recover
 		avoided = rotated(avoided, uint64(c.Failures))
 	}
 	slices.SortStableFunc(avoided, func(a, b *rm.Instance) int { return failures[a.Name].risk() - failures[b.Name].risk() })
 	list = append(list, avoided...)
-	if !j.end.Exclusive {
+	if !j.endpoint.Exclusive {
 		moveToFront(list, func(in *rm.Instance) bool { return in.Name == c.Instance })
 	}
 	for _, in := range avoided {

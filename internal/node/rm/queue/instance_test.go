@@ -19,7 +19,7 @@ type fleet struct {
 	called  []string
 }
 
-func (f *fleet) Ask(_ *Attempt, c *rm.Call, e *rm.Endpoint) (rm.Result, bool) {
+func (f *fleet) Send(_ *Attempt, c *rm.Call, e *rm.Endpoint) (rm.Result, bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.called = append(f.called, e.URL(c))

@@ -29,12 +29,12 @@ func answering(answer func(ctx context.Context, c *rm.Call, e *rm.Endpoint) rm.R
 	return &answers{ctx, cancel, answer}
 }
 
-func (t *answers) Ask(a *Attempt, c *rm.Call, e *rm.Endpoint) (rm.Result, bool) {
+func (t *answers) Send(a *Attempt, c *rm.Call, e *rm.Endpoint) (rm.Result, bool) {
 	ctx, cancel := a.Context(t.ctx)
 	defer cancel()
 	r := t.answer(ctx, c, e)
 	if ctx.Err() != nil {
-		r = rm.Result{Reason: a.Hurried()}
+		r = rm.Result{Reason: a.AbandonReason()}
 	}
 	return r, true
 }

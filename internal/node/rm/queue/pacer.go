@@ -12,8 +12,8 @@ import (
 
 // Lender is where a node gets the turns of declared rates.
 type Lender interface {
-	// Lend sends an ask to the service's lender, and returns within flow.LoanTimeoutUs.
-	Lend(service string, ask flow.Ask) (flow.Loan, error)
+	// Lend sends a request to the service's lender, and returns within flow.LoanTimeoutUs.
+	Lend(service string, request flow.LoanRequest) (flow.Loan, error)
 	// Share returns the node's part of a rate whose lender is unreachable.
 	Share() flow.Share
 }
@@ -23,7 +23,7 @@ type pacer struct {
 	flow.Pacer
 	service  string
 	lender   Lender
-	nextLane int // index in lanesOf of the lane that gets the next turn, if claims are equal
+	nextLane int // index in lanesOf of the lane that gets the next turn, if priorities are equal
 	alarm    alarm
 }
 
@@ -83,7 +83,7 @@ func (q *Queue) lanes(name string) (lanes [4]*service) {
 	return lanes
 }
 
-func wantsOf(lanes [4]*service) (wants flow.Wants) {
+func wantsOf(lanes [4]*service) (wants flow.WaitingCalls) {
 	for _, s := range lanes {
 		if s != nil {
 			wants = wants.Plus(s.Wants())
@@ -100,11 +100,11 @@ func (q *Queue) pace(p *pacer) {
 	// Everything here uses one reading of the clock. A turn that became due in between would look as if no call could use it.
 	nowUs, lanes := q.nowUs(), q.lanes(p.service)
 	q.useTurns(nowUs, p, lanes)
-	if ask, due := p.Ask(nowUs, wantsOf(lanes)); due {
+	if request, due := p.NextRequest(nowUs, wantsOf(lanes)); due {
 		q.running++
-		go q.borrow(p, ask)
+		go q.borrow(p, request)
 	}
-	q.useTurns(nowUs, p, lanes) // without a lender, Ask adds turns itself
+	q.useTurns(nowUs, p, lanes) // without a lender, NextRequest adds turns itself
 	for _, s := range lanes {
 		if s != nil {
 			q.settleLane(s)
@@ -127,7 +127,7 @@ func (q *Queue) useTurns(nowUs int64, p *pacer, lanes [4]*service) {
 	}
 }
 
-// next removes and returns the call with the best claim. The lanes alternate, so that messages and new work cannot starve
+// next removes and returns the call with the best priority. The lanes alternate, so that messages and new work cannot starve
 // each other.
 func (p *pacer) next(nowUs int64, lanes [4]*service) (*job, bool) {
 	for claim := flow.ForUndo; claim <= flow.ForNew; claim++ {
@@ -137,7 +137,7 @@ func (p *pacer) next(nowUs int64, lanes [4]*service) (*job, bool) {
 				continue
 			}
 			if j, ok := lanes[at].NextFor(nowUs, claim); ok {
-				if j.Claim == flow.ForNew {
+				if j.Priority == flow.ForNew {
 					p.nextLane = at + 1
 				}
 				return j, true
@@ -147,9 +147,9 @@ func (p *pacer) next(nowUs int64, lanes [4]*service) (*job, bool) {
 	return nil, false
 }
 
-func (q *Queue) borrow(p *pacer, ask flow.Ask) {
+func (q *Queue) borrow(p *pacer, request flow.LoanRequest) {
 	defer q.end()
-	loan, err := p.lender.Lend(p.service, ask)
+	loan, err := p.lender.Lend(p.service, request)
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if err != nil {
@@ -163,7 +163,7 @@ func (q *Queue) borrow(p *pacer, ask flow.Ask) {
 // count spends a turn on a call that starts, or charges the call to later turns.
 func (p *pacer) count(j *job) {
 	switch {
-	case j.Claim != flow.Exempt:
+	case j.Priority != flow.Exempt:
 		p.UseTurn(&j.Call)
 	case counts(j.call):
 		p.Charge(1)
@@ -173,11 +173,11 @@ func (p *pacer) count(j *job) {
 // counts reports whether a call counts against a declared rate. Probes and listings do not.
 func counts(c *rm.Call) bool { return c.Phase != rm.List && c.Verify == nil }
 
-func claimOf(c *rm.Call, class flow.Class) flow.Claim {
+func priorityOf(c *rm.Call, class flow.Class) flow.Priority {
 	switch {
 	case class == flow.Tombstone: // the service has done no work, and the shard sends another call if a lock is needed
 		return flow.ForNew
-	case c.Check || !c.Phase.Works() && !c.Phase.Acts(): // locks are held until such a call has a response
+	case c.Check || !c.Phase.DoesWork() && !c.Phase.IsAction(): // locks are held until such a call has a response
 		return flow.Exempt
 	case c.Phase == rm.Undo && class == flow.Finishing:
 		return flow.ForUndo

@@ -20,10 +20,10 @@ type stingyLender struct {
 	charged int
 }
 
-func (l *stingyLender) Lend(_ string, ask flow.Ask) (flow.Loan, error) {
+func (l *stingyLender) Lend(_ string, request flow.LoanRequest) (flow.Loan, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.charged += ask.Charged
+	l.charged += request.Charged
 	return flow.Loan{}, nil
 }
 
@@ -75,8 +75,8 @@ type ownLender struct {
 	began time.Time
 }
 
-func (l *ownLender) Lend(_ string, ask flow.Ask) (flow.Loan, error) {
-	return l.Lender.Lend(time.Since(l.began).Microseconds(), 1, "", ask), nil // a pacer has one ask on its way at most
+func (l *ownLender) Lend(_ string, request flow.LoanRequest) (flow.Loan, error) {
+	return l.Lender.Lend(time.Since(l.began).Microseconds(), 1, "", request), nil // a pacer has one ask on its way at most
 }
 
 func TestOrderOfTurns(t *testing.T) {

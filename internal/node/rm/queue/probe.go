@@ -22,7 +22,7 @@ func (q *Queue) startProbe(j *job, in *rm.Instance, f *instanceHealth) {
 	c := rm.Probe(in.Name, in.StatusURL != "")
 	c.Cluster, c.Shards = j.call.Cluster, j.call.Shards
 	c.Service, c.Identity, c.Generation = j.call.Service, j.call.Identity, j.call.Generation
-	probe := &job{call: c, end: j.end, url: in.URL(j.call)}
+	probe := &job{call: c, endpoint: j.endpoint, url: in.URL(j.call)}
 	probe.done = func(rm.Result) {
 		q.mu.Lock()
 		defer q.mu.Unlock()
@@ -45,7 +45,7 @@ func (q *Queue) divertProbe(j *job, e *rm.Endpoint) bool {
 	}
 	for i := range e.Instances {
 		if in := &e.Instances[i]; in.Name == c.Only[0] && in.URL(c) != "" {
-			j.end = *e
+			j.endpoint = *e
 			q.running++
 			go q.runProbe(j, in, f)
 			return true

@@ -71,14 +71,14 @@ func (s *trio) ping(url string, timeout time.Duration) error {
 	return os.ErrDeadlineExceeded
 }
 
-func (s *trio) Ask(a *Attempt, c *rm.Call, e *rm.Endpoint) (rm.Result, bool) {
+func (s *trio) Send(a *Attempt, c *rm.Call, e *rm.Endpoint) (rm.Result, bool) {
 	f := s.receive(e.URL(c), c.IsProbe())
 	ctx, cancel := a.Context(context.Background())
 	defer cancel()
 	select {
 	case <-time.After(f.delay):
 	case <-ctx.Done():
-		if a.Hurried() != "" {
+		if a.AbandonReason() != "" {
 			return rm.Result{Reason: "abandoned"}, true
 		}
 		return rm.TimedOut(c.Phase, a.Timeout()), true

@@ -116,9 +116,9 @@ func (q *Queue) Call(c *rm.Call, e rm.Endpoint, done func(rm.Result)) {
 	case s.MayStart(q.nowUs(), j):
 		q.start(j)
 		q.pace(s.pacer) // the lender must hear of a call that did not wait
-	case c.Phase.Works() && s.Waiting(j.Class) >= q.cfg.MaxWaitingPrepares:
+	case c.Phase.DoesWork() && s.Waiting(j.Class) >= q.cfg.MaxWaitingPrepares:
 		q.reject(j, "too many prepare calls of this service are waiting")
-	case !c.Phase.Works() && s.Waiting(j.Class) >= q.cfg.MaxWaitingFinishes:
+	case !c.Phase.DoesWork() && s.Waiting(j.Class) >= q.cfg.MaxWaitingFinishes:
 		q.reject(j, "too many calls of this service are waiting")
 	default:
 		s.Add(j)
@@ -127,7 +127,9 @@ func (q *Queue) Call(c *rm.Call, e rm.Endpoint, done func(rm.Result)) {
 }
 
 // precedesDecision reports whether a call does work that an abort makes unnecessary.
-func precedesDecision(c *rm.Call) bool { return c.Phase.Works() || c.Phase == rm.Do && !c.AfterCommit }
+func precedesDecision(c *rm.Call) bool {
+	return c.Phase.DoesWork() || c.Phase == rm.Do && !c.AfterCommit
+}
 
 // supersede handles the earlier call of a branch that j finishes. q.mu must be held.
 func (q *Queue) supersede(j *job) {
@@ -136,10 +138,10 @@ func (q *Queue) supersede(j *job) {
 		return
 	}
 	if earlier.started && j.Class == flow.Tombstone {
-		j.Class, j.Claim = flow.Finishing, claimOf(j.call, flow.Finishing)
+		j.Class, j.Priority = flow.Finishing, priorityOf(j.call, flow.Finishing)
 	}
 	switch {
-	case !earlier.call.Phase.Works():
+	case !earlier.call.Phase.DoesWork():
 	case earlier.service.Remove(earlier):
 		q.reject(earlier, "the transaction was decided before the call was sent")
 	default:
@@ -159,8 +161,8 @@ func (q *Queue) Update(name string, e rm.Endpoint) {
 			continue // the next call supplies the endpoint
 		}
 		s.register(e)
-		for j := range s.active { // order does not matter: each is hurried independently
-			if !l.acts && !serves(&s.end, j) {
+		for j := range s.active { // order does not matter: each is abandoned independently
+			if !l.acts && !serves(&s.endpoint, j) {
 				j.attempt.abandon("the service has moved")
 			}
 		}
@@ -174,7 +176,7 @@ func (q *Queue) Withdraw(match func(*rm.Call) bool) {
 	defer q.mu.Unlock()
 	for l, s := range q.services { // order does not matter: each call is reported by itself
 		for _, j := range s.Calls() {
-			if (l.acts || j.call.Phase.Works()) && match(j.call) {
+			if (l.acts || j.call.Phase.DoesWork()) && match(j.call) {
 				s.Remove(j)
 				q.reject(j, withdrawn)
 			}
@@ -195,12 +197,12 @@ func (q *Queue) WithdrawDo(txn txnid.ID, number uint32) {
 	}
 }
 
-// Hurry implements rm.Caller.
-func (q *Queue) Hurry(txn txnid.ID, number uint32) {
+// Prioritize implements rm.Caller.
+func (q *Queue) Prioritize(txn txnid.ID, number uint32) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if j := q.undecided[branch{txn, number}]; j != nil {
-		j.service.Hurry(j)
+		j.service.Prioritize(j)
 		q.startWaiting(j.service)
 	}
 }

@@ -39,7 +39,7 @@ func newGate() *gate {
 	g.answers = answering(func(ctx context.Context, c *rm.Call, _ *rm.Endpoint) rm.Result {
 		raise(&g.most, g.inside.Add(1))
 		defer g.inside.Add(-1)
-		if c.Phase.Works() {
+		if c.Phase.DoesWork() {
 			raise(&g.mostOf, g.working.Add(1))
 			defer g.working.Add(-1)
 		}

@@ -13,7 +13,7 @@ type job struct {
 	done func(rm.Result)
 	flow.Call
 	service  *service
-	end      rm.Endpoint // the service's endpoint when the call started
+	endpoint rm.Endpoint // the service's endpoint when the call started
 	url      string      // where the call is being sent; guarded by Queue.mu
 	instance string      // the instance at that URL; guarded likewise
 	sentUs   int64       // when it was sent there; guarded likewise
@@ -42,7 +42,7 @@ type lane struct {
 }
 
 func laneOf(c *rm.Call) lane {
-	return lane{c.Service, c.Phase.Acts(), c.AfterCommit, c.Phase == rm.Validate}
+	return lane{c.Service, c.Phase.IsAction(), c.AfterCommit, c.Phase == rm.Validate}
 }
 
 func lanesOf(service string) [4]lane {
@@ -55,7 +55,7 @@ func lanesOf(service string) [4]lane {
 }
 
 func classOf(c *rm.Call) flow.Class {
-	begins := c.Phase.Works() || c.Phase == rm.Do
+	begins := c.Phase.DoesWork() || c.Phase == rm.Do
 	retry := c.Failures > 0 || c.Inherited
 	switch {
 	case c.AfterCommit && c.Timeouts > 0:
@@ -67,7 +67,7 @@ func classOf(c *rm.Call) flow.Class {
 	case c.Timeouts > 0:
 		return flow.FinishingHung
 	case begins && retry:
-		return flow.BeginningAgain
+		return flow.BeginningRetry
 	case begins && c.Continues:
 		return flow.Continuing
 	case begins && c.Background:
@@ -77,7 +77,7 @@ func classOf(c *rm.Call) flow.Class {
 	case begins:
 		return flow.Beginning
 	case retry:
-		return flow.FinishingAgain
+		return flow.FinishingRetry
 	case c.Tombstone:
 		return flow.Tombstone
 	}
@@ -88,7 +88,7 @@ func newJob(c *rm.Call, done func(rm.Result), nowUs int64) *job {
 	j := &job{call: c, done: done}
 	j.Call = flow.Call{Class: classOf(c), Failures: c.Failures, Works: precedesDecision(c), Action: c.Action}
 	j.Undoes = c.Phase == rm.Undo && j.Class == flow.Finishing
-	j.Claim, j.Turns = claimOf(c, j.Class), c.Turns
+	j.Priority, j.Turns = priorityOf(c, j.Class), c.Turns
 	j.Continues, j.Overloaded, j.QueuedUs = c.Continues, c.Overloaded, nowUs
 	if c.Overtakes > 0 {
 		j.OvertakesUs = nowUs - c.Overtakes.Microseconds()
@@ -104,12 +104,12 @@ func newJob(c *rm.Call, done func(rm.Result), nowUs int64) *job {
 // service is one lane with its calls in flight. Queue.mu guards it.
 type service struct {
 	flow.Lane[*job]
-	id      lane
-	end     rm.Endpoint       // the latest known endpoint
-	active  map[*job]struct{} // calls in flight
-	backlog backlog
-	alarm   alarm
-	pacer   *pacer // nil unless the service has a declared rate
+	id       lane
+	endpoint rm.Endpoint       // the latest known endpoint
+	active   map[*job]struct{} // calls in flight
+	backlog  backlog
+	alarm    alarm
+	pacer    *pacer // nil unless the service has a declared rate
 }
 
 func (s *service) setPacer(p *pacer) {
@@ -118,7 +118,7 @@ func (s *service) setPacer(p *pacer) {
 }
 
 func (s *service) start(nowUs int64, j *job) {
-	j.end, j.url = s.end, s.end.URL(j.call)
+	j.endpoint, j.url = s.endpoint, s.endpoint.URL(j.call)
 	s.active[j] = struct{}{}
 	j.started = true
 	s.Start(nowUs, j)
@@ -133,8 +133,8 @@ func (s *service) finish(nowUs int64, j *job, r *rm.Result) {
 	if s.pacer != nil && j.requests > 1 && counts(j.call) {
 		s.pacer.Charge(j.requests - 1)
 	}
-	firstTimeout := j.end.Timeout(&rm.Call{Phase: j.call.Phase, Action: j.call.Action})
-	abandoned := r.Kind == rm.Indefinite && !r.Responded && !r.Undelivered && j.attempt.Hurried() != ""
+	firstTimeout := j.endpoint.Timeout(&rm.Call{Phase: j.call.Phase, Action: j.call.Action})
+	abandoned := r.Kind == rm.Indefinite && !r.Responded && !r.Undelivered && j.attempt.AbandonReason() != ""
 	moved := s.Finish(nowUs, j, flow.Outcome{
 		Definite: r.Kind != rm.Indefinite, TimedOut: r.TimedOut || abandoned, Throttled: r.Cause == failure.RateLimited,
 		TookUs: r.Took.Microseconds(), TimeoutUs: firstTimeout.Microseconds(),
@@ -152,13 +152,13 @@ func (s *service) finish(nowUs int64, j *job, r *rm.Result) {
 
 // register adopts an endpoint unless a newer one is already known.
 func (s *service) register(e rm.Endpoint) {
-	if e.Version >= s.end.Version {
-		s.end = e
+	if e.Version >= s.endpoint.Version {
+		s.endpoint = e
 		s.SetSlots(e.MaxInFlight)
 	}
 }
 
 // stale reports whether a prepare or execute without a deadline has been queued for longer than an attempt's timeout.
 func (s *service) stale(nowUs int64, j *job) bool {
-	return j.call.Phase.Works() && j.DeadlineUs == 0 && nowUs-j.QueuedUs > s.end.PrepareTimeout.Microseconds()
+	return j.call.Phase.DoesWork() && j.DeadlineUs == 0 && nowUs-j.QueuedUs > s.endpoint.PrepareTimeout.Microseconds()
 }

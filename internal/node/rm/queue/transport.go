@@ -11,11 +11,11 @@ import (
 
 // Transport implements one protocol for calling participants.
 type Transport interface {
-	// Ask sends one request and interprets the response. Anything that is not a definite response under
-	// the participant contract is rm.Indefinite. Ask returns soon after the attempt's deadline. If this
-	// transport does not reach the service, Ask does nothing and mine is false.
-	Ask(a *Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Result, mine bool)
-	// Close ends every Ask, and makes later ones fail.
+	// Send sends one request and interprets the response. Anything that is not a definite response under
+	// the participant contract is rm.Indefinite. Send returns soon after the attempt's deadline. If this
+	// transport does not reach the service, Send does nothing and mine is false.
+	Send(a *Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Result, mine bool)
+	// Close ends every Send, and makes later ones fail.
 	Close()
 }
 
@@ -55,14 +55,14 @@ func (q *Queue) send(j *job, instance string, e *rm.Endpoint) rm.Result {
 func (q *Queue) request(j *job, instance string, e *rm.Endpoint, c *rm.Call) rm.Result {
 	a := j.attempt.begin(e.Timeout(c))
 	for _, t := range q.transports {
-		if r, mine := t.Ask(a, c, e); mine {
+		if r, mine := t.Send(a, c, e); mine {
 			if !r.Undelivered {
 				j.requests++
 			}
 			if r.Resent {
 				j.requests++
 			}
-			return q.echoes.verify(instance, c, e, j.end.UpdatedMs, &r)
+			return q.echoes.verify(instance, c, e, j.endpoint.UpdatedMs, &r)
 		}
 	}
 	return rm.Result{Reason: "this version of the coordinator does not support the service's protocol", Undelivered: true}

@@ -19,11 +19,11 @@ type reaching struct {
 
 func only(prefix string, t Transport) Transport { return reaching{t, prefix + "/"} }
 
-func (o reaching) Ask(a *Attempt, c *rm.Call, e *rm.Endpoint) (rm.Result, bool) {
+func (o reaching) Send(a *Attempt, c *rm.Call, e *rm.Endpoint) (rm.Result, bool) {
 	if !strings.HasPrefix(e.URL(c), o.prefix) {
 		return rm.Result{}, false
 	}
-	return o.Transport.Ask(a, c, e)
+	return o.Transport.Send(a, c, e)
 }
 
 // Each call uses the first transport that reaches its service.
@@ -124,11 +124,11 @@ func TestAttemptEndsNoLaterThanItsTimeout(t *testing.T) {
 			<-ctx.Done()
 			return time.Since(begun)
 		}
-		if d := wait(time.Minute, func() {}); d != time.Minute || a.Hurried() != "" {
-			t.Errorf("it ended after %v, %q", d, a.Hurried())
+		if d := wait(time.Minute, func() {}); d != time.Minute || a.AbandonReason() != "" {
+			t.Errorf("it ended after %v, %q", d, a.AbandonReason())
 		}
-		if d := wait(time.Minute, func() { a.abandon("first"); a.abandon("second") }); d != time.Minute+overtakenGrace || a.Hurried() != "first" {
-			t.Errorf("the abandoned attempt ended after %v, %q", d, a.Hurried())
+		if d := wait(time.Minute, func() { a.abandon("first"); a.abandon("second") }); d != time.Minute+overtakenGrace || a.AbandonReason() != "first" {
+			t.Errorf("the abandoned attempt ended after %v, %q", d, a.AbandonReason())
 		}
 		if d := wait(time.Minute, func() {}); d != time.Minute+overtakenGrace || a.Timeout() != time.Minute {
 			t.Errorf("the request after that ended after %v", d)

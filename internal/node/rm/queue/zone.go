@@ -28,7 +28,7 @@ type backlog struct {
 // isBehind reports whether an instance hangs or is saturated. That shows here long before a call times out.
 func (s *service) isBehind(instance string, check bool, nowUs int64) bool {
 	b := &s.backlog
-	limit := max(s.end.MaxInFlight/lateShare, 1)
+	limit := max(s.endpoint.MaxInFlight/lateShare, 1)
 	if check { // fail_fast gives up on a service that has as many late checks as instances, so each must get one
 		limit = 1
 	}
@@ -67,8 +67,8 @@ func (q *Queue) nearFirst(j *job, healthy []*rm.Instance, inside *rm.Instance, s
 	}
 	others = slices.Concat(rotated(others, start), rotated(behind, start))
 	inZone := uint64(0) // including those that have failed
-	for i := range j.end.Instances {
-		if isNear(&j.end.Instances[i]) {
+	for i := range j.endpoint.Instances {
+		if isNear(&j.endpoint.Instances[i]) {
 			inZone++
 		}
 	}

@@ -20,9 +20,9 @@ type regions struct {
 	sent   int
 }
 
-func (f *regions) Ask(a *Attempt, c *rm.Call, e *rm.Endpoint) (rm.Result, bool) {
+func (f *regions) Send(a *Attempt, c *rm.Call, e *rm.Endpoint) (rm.Result, bool) {
 	time.Sleep(f.delays[e.URL(c)])
-	return f.fleet.Ask(a, c, e)
+	return f.fleet.Send(a, c, e)
 }
 
 func inRegions(t *testing.T, nodeZone string, test func(*testing.T, *regions)) {

@@ -24,7 +24,7 @@ const (
 // Caller is a Transport that can also say what its settings allow. It is implemented and documented by remote.Transport.
 type Caller interface {
 	Transport
-	Lacks(target, credential string) (cause wire.ObstacleCause, flag string)
+	MissingSetting(target, credential string) (cause wire.ObstacleCause, flag string)
 	Greet(ctx context.Context, u *url.URL) rm.Result
 	SigningKeyIDs() []string
 }
@@ -67,7 +67,7 @@ func (a *Access) lacks(e *rm.Endpoint, action string) (cause wire.ObstacleCause,
 		if target == "" {
 			continue
 		}
-		if cause, flag = a.Lacks(target, in.Actions[action].Credential); cause == "" || a.monitor.inProcess(target) {
+		if cause, flag = a.MissingSetting(target, in.Actions[action].Credential); cause == "" || a.monitor.inProcess(target) {
 			return "", ""
 		}
 	}
@@ -129,7 +129,7 @@ func (a *Access) request(ctx context.Context, in *rm.Instance, action string, ab
 		c.Cluster, c.Shards, c.Service, c.Identity, c.Generation = about.Cluster, about.Shards, about.Service, about.Identity, about.Generation
 		e := in.Endpoint
 		e.BatchURL = ""
-		r, _ := a.Ask(queue.NewAttempt(responseTimeout), c, &e)
+		r, _ := a.Send(queue.NewAttempt(responseTimeout), c, &e)
 		return r
 	}
 	if servers := distinctServers([]string{in.URL(callOf(action))}); len(servers) > 0 {

@@ -54,9 +54,9 @@ func NewMonitor(t Transport, inProcess func(url string) bool) *Monitor {
 	return &Monitor{Transport: t, inProcess: inProcess, silent: map[wire.Target]*silence{}}
 }
 
-// Ask implements queue.Transport.
-func (m *Monitor) Ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (rm.Result, bool) {
-	r, mine := m.Transport.Ask(a, c, e)
+// Send implements queue.Transport.
+func (m *Monitor) Send(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (rm.Result, bool) {
+	r, mine := m.Transport.Send(a, c, e)
 	if mine {
 		m.record(wire.Target{Service: c.Service, Action: c.Action}, r.Responded)
 	}

@@ -11,9 +11,9 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// Lacks returns the cause and the missing setting if this node's flags rule out calls to a URL. It uses no network, so
+// MissingSetting returns the cause and the missing setting if this node's flags rule out calls to a URL. It uses no network, so
 // it passes every host name. credential may be empty.
-func (t *Transport) Lacks(target, credential string) (cause wire.ObstacleCause, flag string) {
+func (t *Transport) MissingSetting(target, credential string) (cause wire.ObstacleCause, flag string) {
 	allowed := t.pool.cfg.AllowedNetworks
 	if credential == "" && len(allowed) == 0 {
 		return "", ""

@@ -212,7 +212,7 @@ func (a *actionReading) executed(shown []byte) rm.Result {
 		if !bytes.Equal(shown, a.body) {
 			r.Unmasked = returned(a.body)
 		}
-		if max(len(r.Results[0]), len(r.Unmasked)) > rm.MaxAnswerBytes { // decoding and quoting can enlarge it
+		if max(len(r.Results[0]), len(r.Unmasked)) > rm.MaxResponseBytes { // decoding and quoting can enlarge it
 			unusable = errTooLarge
 		}
 	}

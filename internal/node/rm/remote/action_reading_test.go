@@ -59,7 +59,7 @@ func TestErrorBodiesIn2xxResponsesAreDetected(t *testing.T) {
 		{json, "\n<!DOCTYPE html>\n<p>Back soon", true},
 		{"text/plain", `<?xml version="1.0"?><!-- cache --><HTML lang="en">`, true},
 		{html, "<b>Warning</b>: no database", true},
-		{html, "<html>" + strings.Repeat("x", rm.MaxAnswerBytes), true},
+		{html, "<html>" + strings.Repeat("x", rm.MaxResponseBytes), true},
 
 		{json, `{"status":"failed","errors":["x"],"code":500}`, false},
 		{json, `{"ok":"false","success":0,"Error":"x"}`, false},
@@ -165,7 +165,7 @@ func TestStatus421IsUndeliveredOnlyWithAnIdentity(t *testing.T) {
 
 func TestBodiesAreDecoded(t *testing.T) {
 	const result, unusable = `{"city":"Köln"}`, ""
-	large := `"` + strings.Repeat("x", rm.MaxAnswerBytes) + `"`
+	large := `"` + strings.Repeat("x", rm.MaxResponseBytes) + `"`
 	cl := newClient(t, Config{})
 	for name, c := range map[string]struct{ header, value, body, want string }{
 		"gzip":            {"Content-Encoding", "GZIP", gzipped(t, result), result},
@@ -183,7 +183,7 @@ func TestBodiesAreDecoded(t *testing.T) {
 		"Brotli":            {"Content-Encoding", "br", "\x0b\x01", unusable},
 		"large":             {"Content-Encoding", "identity", large, unusable},
 		"large in gzip":     {"Content-Encoding", "gzip", gzipped(t, large), unusable},
-		"large when quoted": {"Content-Type", "text/plain", strings.Repeat("\x01", rm.MaxAnswerBytes/4), unusable},
+		"large when quoted": {"Content-Type", "text/plain", strings.Repeat("\x01", rm.MaxResponseBytes/4), unusable},
 	} {
 		e := withAction(responding(t, 200, c.body, c.header, c.value))
 		r := ask(t, cl, act(rm.Do), e)

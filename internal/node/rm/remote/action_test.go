@@ -179,7 +179,7 @@ func TestActionRetriesKeepIdempotencyKey(t *testing.T) {
 }
 
 func TestResultsOfActionsHaveALimit(t *testing.T) {
-	size := rm.MaxAnswerBytes
+	size := rm.MaxResponseBytes
 	s := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
 		fmt.Fprint(w, `"`+strings.Repeat("x", size-2)+`"`)

@@ -20,14 +20,14 @@ type callBatch struct {
 	batcher *batcher
 	req     outgoing // only send's goroutine uses it
 
-	mu       sync.Mutex
-	members  []*member // a call's id is its index plus 1; appending also takes batcher.mu
-	bytes    int       // upper bound on the size of the request's body
-	waiting  int       // members without an outcome
-	sent     bool      // the lines of the members that were waiting then may have been written
-	answered bool      // a member has received its line
-	gaveUp   bool      // a member has left without its line
-	timedOut bool      // one of them had waited for its whole timeout
+	mu        sync.Mutex
+	members   []*member // a call's id is its index plus 1; appending also takes batcher.mu
+	bytes     int       // upper bound on the size of the request's body
+	waiting   int       // members without an outcome
+	sent      bool      // the lines of the members that were waiting then may have been written
+	responded bool      // a member has received its line
+	gaveUp    bool      // a member has left without its line
+	timedOut  bool      // one of them had waited for its whole timeout
 
 	conn       queue.Deadliner    // the connection in use, or nil
 	cancelDial context.CancelFunc // nil until send starts
@@ -104,7 +104,7 @@ func (b *callBatch) expire(m *member) {
 	switch {
 	case m.ended:
 	case b.sent:
-		b.gaveUp, b.timedOut = true, b.timedOut || m.attempt.Hurried() == ""
+		b.gaveUp, b.timedOut = true, b.timedOut || m.attempt.AbandonReason() == ""
 		b.end(m, outcome{err: os.ErrDeadlineExceeded})
 	default: // Take will omit its line
 		b.end(m, outcome{err: notSent(os.ErrDeadlineExceeded)})
@@ -242,7 +242,7 @@ func (b *callBatch) send() {
 	}
 	b.mu.Lock()
 	expected := b.waiting == 0 && (isTimeout(err) || ctx.Err() != nil && resp == nil) // the last call has left
-	silent := b.timedOut && !b.answered
+	silent := b.timedOut && !b.responded
 	b.mu.Unlock()
 	switch { // before the calls end, so that their successors go alone
 	case silent:

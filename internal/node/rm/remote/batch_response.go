@@ -213,16 +213,16 @@ func (b *callBatch) deliver(line *BatchLine, err error, resp *response) {
 	if m.ended || b.overdue(m) {
 		return
 	}
-	b.answered = true
+	b.responded = true
 	switch {
 	case err != nil:
 		b.end(m, outcome{err: err})
 	case line.Rejected != "":
-		b.end(m, outcome{alone: true, delivered: resp.again})
+		b.end(m, outcome{alone: true, delivered: resp.resent})
 	default:
-		m.buf.Write(line.Body[:min(len(line.Body), rm.MaxAnswerBytes+1)])
+		m.buf.Write(line.Body[:min(len(line.Body), rm.MaxResponseBytes+1)])
 		b.end(m, outcome{resp: &response{
-			status: line.Status, header: line.Header, contentType: line.Header.Get("Content-Type"), identity: resp.identity, again: resp.again,
+			status: line.Status, header: line.Header, contentType: line.Header.Get("Content-Type"), identity: resp.identity, resent: resp.resent,
 		}})
 	}
 }

@@ -129,7 +129,7 @@ func TestCallInABatchIsTheSameAsAlone(t *testing.T) {
 		case "rollback":
 			w.WriteHeader(http.StatusMisdirectedRequest)
 		case "status":
-			fmt.Fprint(w, strings.Repeat(" ", 2*rm.MaxAnswerBytes))
+			fmt.Fprint(w, strings.Repeat(" ", 2*rm.MaxResponseBytes))
 		case "do":
 			w.Header().Set("Content-Type", "text/plain; charset=iso-8859-1")
 			fmt.Fprint(w, "caf\xe9")
@@ -478,7 +478,7 @@ func FuzzBatchResponse(f *testing.F) {
 // lendsAttempt is a transport that hands out its attempts, whose deadlines only a queue can set.
 type lendsAttempt chan<- *queue.Attempt
 
-func (l lendsAttempt) Ask(a *queue.Attempt, _ *rm.Call, _ *rm.Endpoint) (rm.Result, bool) {
+func (l lendsAttempt) Send(a *queue.Attempt, _ *rm.Call, _ *rm.Endpoint) (rm.Result, bool) {
 	l <- a
 	return rm.Result{}, true
 }

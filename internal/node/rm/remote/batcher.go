@@ -61,7 +61,7 @@ func batchPath(c *rm.Call, e *rm.Endpoint, target string, req *outgoing) (path s
 		return "", false
 	case c.Phase == rm.Execute || c.Executed > 0: // a load balancer finds the open branch by the Idempotency-Key
 		return "", false
-	case c.Phase.Acts() && e.Actions[c.Action].Credential != "": // a secret belongs in a header, which proxies do not log
+	case c.Phase.IsAction() && e.Actions[c.Action].Credential != "": // a secret belongs in a header, which proxies do not log
 		return "", false
 	}
 	batchURL, _, _ := strings.Cut(e.BatchURL, "?")
@@ -144,7 +144,7 @@ func (b *batcher) roundTrip(a *queue.Attempt, path string, req *outgoing, buf *b
 	switch {
 	case !got.delivered:
 	case err == nil:
-		resp.again = true
+		resp.resent = true
 	case neverConnected(err):
 		err = fmt.Errorf("its batch failed, and then: %v", err) //nolint:errorlint // on purpose: see neverConnected
 	}

@@ -18,7 +18,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/rm"
 )
 
-var errTooLarge = fmt.Errorf("the body is over the limit of %d bytes", rm.MaxAnswerBytes)
+var errTooLarge = fmt.Errorf("the body is over the limit of %d bytes", rm.MaxResponseBytes)
 
 // decodeBody returns the body of an action's response as valid UTF-8. With errTooLarge it returns
 // the beginning of the body, and with other errors nothing.
@@ -26,7 +26,7 @@ func decodeBody(resp *response, body []byte) (text []byte, err error) {
 	if len(body) == 0 {
 		return nil, nil
 	}
-	cutOff := len(body) > rm.MaxAnswerBytes
+	cutOff := len(body) > rm.MaxResponseBytes
 	switch coding := strings.ToLower(resp.header.Get("Content-Encoding")); coding {
 	case "", "identity":
 	case "gzip", "x-gzip":
@@ -37,7 +37,7 @@ func decodeBody(resp *response, body []byte) (text []byte, err error) {
 		return nil, fmt.Errorf("the body has the unsupported Content-Encoding %.32q", coding)
 	}
 	text, err = toUTF8(resp.contentType, body)
-	if cutOff || len(body) > rm.MaxAnswerBytes {
+	if cutOff || len(body) > rm.MaxResponseBytes {
 		err = errTooLarge
 	}
 	return text, err
@@ -49,7 +49,7 @@ func gunzip(body []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return io.ReadAll(io.LimitReader(r, rm.MaxAnswerBytes+1))
+	return io.ReadAll(io.LimitReader(r, rm.MaxResponseBytes+1))
 }
 
 // toUTF8 decodes a body by its byte order mark or its declared charset. Invalid bytes become

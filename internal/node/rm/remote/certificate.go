@@ -32,7 +32,7 @@ func (t *Transport) watchCertificate(c *conn, req *outgoing) {
 	now, u, old := time.Now(), req.url, c.certificate
 	holder := expiry.Holder{Use: wire.ServiceCertificate, Name: req.service}
 	if !old.Due(now) {
-		watch.Saw(now, holder, u.Host, old)
+		watch.Record(now, holder, u.Host, old)
 		return
 	}
 	if !t.mayRecheck(now, target{req.service, u.Host}) {
@@ -46,7 +46,7 @@ func (t *Transport) watchCertificate(c *conn, req *outgoing) {
 			current = fresh.certificate
 			t.pool.drop(fresh)
 		}
-		watch.Saw(time.Now(), holder, u.Host, current)
+		watch.Record(time.Now(), holder, u.Host, current)
 	})
 }
 

@@ -142,7 +142,7 @@ func (p *pool) roundTrip(ctx context.Context, try attempt, req *outgoing) (*resp
 	}
 	a, err := p.exchange(c, req, try)
 	if err == nil {
-		a.again = broken != nil
+		a.resent = broken != nil
 	}
 	return a, err
 }
@@ -196,7 +196,7 @@ func (p *pool) exchange(c *conn, req *outgoing, try attempt) (*response, error) 
 		return fail(err)
 	}
 	a.conn, a.pool, a.last = c, p, a.last || writeErr != nil
-	c.left = maxBytesPerByte*rm.MaxAnswerBytes + maxHeaderBytes // the body's reader enforces the exact limit
+	c.left = maxBytesPerByte*rm.MaxResponseBytes + maxHeaderBytes // the body's reader enforces the exact limit
 	return a, nil
 }
 

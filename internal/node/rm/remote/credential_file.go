@@ -13,8 +13,8 @@ import (
 	"github.com/assent-tx/assent/internal/text/input"
 )
 
-// ours are the headers that the coordinator or the protocol sets, in addition to those named "Assent-*".
-var ours = []string{
+// reservedHeaders are the headers that the coordinator or the protocol sets, in addition to those named "Assent-*".
+var reservedHeaders = []string{
 	"Accept-Encoding", "Connection", "Content-Encoding", "Content-Length", "Content-Type", "Expect", "Host", "Idempotency-Key",
 	"Te", "Traceparent", "Tracestate", "Trailer", "Transfer-Encoding", "Upgrade",
 }
@@ -69,7 +69,7 @@ func parseHeaders(text []byte) (h http.Header, warnings []string, err error) {
 		case !found || strings.HasSuffix(line, ":") && value == "" ||
 			!httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(value):
 			return nil, nil, fmt.Errorf("line %d is no header: write it like \"Authorization: Bearer ...\"", n)
-		case slices.Contains(ours, name) || strings.HasPrefix(name, "Assent-"):
+		case slices.Contains(reservedHeaders, name) || strings.HasPrefix(name, "Assent-"):
 			return nil, nil, fmt.Errorf("line %d has a header that the coordinator sets itself: leave it out", n)
 		case value == "":
 			flaw = "has no value: a variable may have been empty when the file was written"

@@ -11,7 +11,7 @@ import (
 // encode returns the request body of a call.
 func encode(c *rm.Call) []byte {
 	switch {
-	case c.Phase.Acts():
+	case c.Phase.IsAction():
 		return actionBody(c)
 	case c.Phase == rm.List:
 		return nil
@@ -69,7 +69,7 @@ func appendCall(dst []byte, c *rm.Call) []byte {
 	if c.Phase == rm.Prepare && c.Own {
 		return append(dst, `,"own":true}`...)
 	}
-	if c.Phase.Works() {
+	if c.Phase.DoesWork() {
 		dst = append(dst, `,"operations":[`...)
 		for i, payload := range c.Operations {
 			if i > 0 {
@@ -108,7 +108,7 @@ func appendCall(dst []byte, c *rm.Call) []byte {
 // callSize returns an upper bound on the length of appendCall's result, assuming that nothing is escaped.
 func callSize(c *rm.Call) int {
 	n := 385 + len(c.Service) + len(c.Token) + len(c.Identity)
-	if c.Phase.Works() {
+	if c.Phase.DoesWork() {
 		n += 256 + len(`,"decided_by":""`) + len(c.DecidedBy)
 		for _, payload := range c.Operations {
 			n += len(payload) + len(`{"payload":},`)

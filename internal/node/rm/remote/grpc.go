@@ -43,8 +43,8 @@ func asHTTP(u *url.URL) *url.URL {
 	return &url.URL{Scheme: wire.HTTPScheme(u.Scheme), Host: u.Host}
 }
 
-// askGRPC calls the do or the undo of a gRPC action. req already has the headers of credential.
-func (t *Transport) askGRPC(a *queue.Attempt, c *rm.Call, action *rm.Action, req *outgoing, credential http.Header) (r rm.Result) {
+// sendGRPC calls the do or the undo of a gRPC action. req already has the headers of credential.
+func (t *Transport) sendGRPC(a *queue.Attempt, c *rm.Call, action *rm.Action, req *outgoing, credential http.Header) (r rm.Result) {
 	hidden := secretsOf(credential)
 	schema, err := action.Schema()
 	if err == nil {

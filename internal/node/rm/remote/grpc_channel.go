@@ -92,7 +92,7 @@ func (ch *channel) dial(ctx context.Context, p *pool, u *url.URL) (err error) {
 		grpc.WithDisableRetry(), grpc.WithDisableServiceConfig(), grpc.WithIdleTimeout(0),
 		grpc.WithReadBufferSize(connReadBytes), grpc.WithMaxHeaderListSize(maxHeaderBytes),
 		// With dynamic windows, grpc-go would send a ping after most responses.
-		grpc.WithStaticStreamWindowSize(rm.MaxAnswerBytes), grpc.WithStaticConnWindowSize(rm.MaxAnswerBytes),
+		grpc.WithStaticStreamWindowSize(rm.MaxResponseBytes), grpc.WithStaticConnWindowSize(rm.MaxResponseBytes),
 		grpc.WithDefaultCallOptions(grpc.ForceCodecV2(bytesCodec{})))
 	if err != nil {
 		p.drop(ch.conn)

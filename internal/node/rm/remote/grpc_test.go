@@ -52,7 +52,7 @@ func payment(phase rm.Phase) *rm.Call {
 }
 
 func (p *payer) send(c *rm.Call) rm.Result {
-	return checkCause(p.t, p.ask(queue.NewAttempt(p.Timeout), c, &rm.Endpoint{Actions: map[string]rm.Action{c.Action: p.Action}}))
+	return checkCause(p.t, p.sendCall(queue.NewAttempt(p.Timeout), c, &rm.Endpoint{Actions: map[string]rm.Action{c.Action: p.Action}}))
 }
 
 func (p *payer) mustCharge(t *testing.T) {
@@ -226,10 +226,10 @@ func TestGRPCCredentialIsSentButNotStored(t *testing.T) {
 	if shown := fmt.Sprintf("%s %s %s", do.Results, do.Unmasked, undo.Reason); strings.Contains(shown, secret) || !strings.Contains(shown, "(INTERNAL): true") {
 		t.Errorf("want the secret in the undo's request, and nowhere else: %q", shown)
 	}
-	if cause, _ := p.Lacks(p.DoURL, "stripe"); cause != "" {
+	if cause, _ := p.MissingSetting(p.DoURL, "stripe"); cause != "" {
 		t.Errorf("the credential is reported as %s", cause)
 	}
-	if cause, _ := p.Lacks("grpcs://"+address, "stripe"); cause != wire.LacksCredential {
+	if cause, _ := p.MissingSetting("grpcs://"+address, "stripe"); cause != wire.LacksCredential {
 		t.Error("the credential also applies to another scheme")
 	}
 }

@@ -51,7 +51,7 @@ func (a *address) endpoint() rm.Endpoint {
 
 func identified(phase rm.Phase) *rm.Call {
 	c := call(phase)
-	if c.Identity = ownIdentity; phase.Acts() {
+	if c.Identity = ownIdentity; phase.IsAction() {
 		c.Action = "book"
 	}
 	return c

@@ -56,7 +56,7 @@ func call(phase rm.Phase) *rm.Call {
 		Phase: phase, Cluster: "00112233445566778899aabbccddeeff", Service: "ledger", Txn: txnid.New(1764000000000, [10]byte{1, 2, 3}),
 		Branch: 2, Attempt: 3, Term: 4, Shards: 1, Token: "0001",
 	}
-	if phase.Works() {
+	if phase.DoesWork() {
 		c.Operations = [][]byte{[]byte(`{"amount":5}`), []byte(`"x"`)}
 	}
 	return c

@@ -182,5 +182,5 @@ func fromProxy(resp *response, body []byte) bool {
 func proxyFailure(resp *response) rm.Result {
 	why := fmt.Sprintf("proxy %s: status %d%s", resp.conn.forwarder.Host, resp.status, proxyHint(resp.status))
 	// Only 407 proves that nothing was forwarded: a proxy may also reject the response.
-	return rm.Result{Reason: rm.Printable(why, rm.MaxReasonBytes), Undelivered: resp.status == http.StatusProxyAuthRequired && !resp.again}
+	return rm.Result{Reason: rm.Printable(why, rm.MaxReasonBytes), Undelivered: resp.status == http.StatusProxyAuthRequired && !resp.resent}
 }

@@ -39,7 +39,7 @@ func newRequest(u *url.URL, c *rm.Call, body []byte) *outgoing {
 	r.add("Idempotency-Key", key)
 	r.add("Traceparent", parent)
 	r.add("Tracestate", state)
-	if c.Phase.Acts() {
+	if c.Phase.IsAction() {
 		r.describeAction(c, key[:strings.IndexByte(key, '/')])
 	}
 	return r

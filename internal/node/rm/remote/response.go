@@ -20,7 +20,7 @@ type response struct {
 	body        io.Reader   // nil if the complete body is in whole
 	whole       []byte      // aliases the connection's buffer
 	last        bool        // the connection cannot be reused
-	again       bool        // the request was already sent once, over a connection that broke
+	resent      bool        // the request was already sent once, over a connection that broke
 
 	conn *conn // nil for a line of a batch
 	pool *pool
@@ -55,7 +55,7 @@ func (a *response) readBody(buf *bytes.Buffer) error {
 		buf.Write(a.whole)
 		return nil
 	}
-	_, err := buf.ReadFrom(io.LimitReader(a.body, rm.MaxAnswerBytes+1))
+	_, err := buf.ReadFrom(io.LimitReader(a.body, rm.MaxResponseBytes+1))
 	return err
 }
 

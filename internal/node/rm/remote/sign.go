@@ -26,7 +26,7 @@ func (t *Transport) sign(r *outgoing, c *rm.Call) bool {
 	if c.Phase != rm.List {
 		about.Key = r.Values("Idempotency-Key")[0]
 	}
-	if c.Phase.Acts() {
+	if c.Phase.IsAction() {
 		about.Action = c.Action
 	}
 	signature.Sign(r, keys, about, time.Now(), r.body)

@@ -23,7 +23,7 @@ func signingWith(keys ...signature.ClusterKey) Config {
 func askIn(t *testing.T, cl *client, phase rm.Phase, url string) rm.Result {
 	c, e := call(phase), at(url)
 	e.Actions = map[string]rm.Action{"room.book": {DoURL: url, UndoURL: url, Refused: []int{401, 403}, Timeout: deadline}}
-	if phase.Acts() {
+	if phase.IsAction() {
 		c.Action, c.Operations, c.Forgotten, c.Identity, c.AfterCommit = "room.book", [][]byte{[]byte(`1.5`)}, c.Txn, " data ", true
 	}
 	return ask(t, cl, c, e)
@@ -50,7 +50,7 @@ func TestStandardLibraryVerifiesEveryCall(t *testing.T) {
 		askIn(t, cl, phase, s.URL)
 		h := receive(t, seen)
 		about := signature.Subject{Key: h.Get("Idempotency-Key"), Action: h.Get("Assent-Action")}
-		if err := signature.VerifySubject(h, keys, about); err != nil || phase.Acts() && h.Get("Webhook-Id") != about.Key+"/room%2Ebook" {
+		if err := signature.VerifySubject(h, keys, about); err != nil || phase.IsAction() && h.Get("Webhook-Id") != about.Key+"/room%2Ebook" {
 			t.Errorf("%s as %s: %v", phase, h.Get("Webhook-Id"), err)
 		}
 		for name := range h {

@@ -86,7 +86,7 @@ type Transport struct {
 	cancel      context.CancelFunc
 	credentials map[string]Credential
 	signingKeys func() []signature.ClusterKey
-	serviceKeys signature.Derived
+	serviceKeys signature.KeyCache
 
 	stats struct{ batches, calls, failures atomic.Uint64 } // see BatchStats
 
@@ -139,12 +139,12 @@ var responseBuffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 
 const maxPooledBytes = 64 << 10
 
-// Ask implements queue.Transport.
-func (t *Transport) Ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Result, mine bool) {
-	return t.ask(a, c, e), true
+// Send implements queue.Transport.
+func (t *Transport) Send(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Result, mine bool) {
+	return t.sendCall(a, c, e), true
 }
 
-func (t *Transport) ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Result) {
+func (t *Transport) sendCall(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Result) {
 	target := e.URL(c)
 	if target == "" {
 		return rm.Result{Reason: missingURL(c, e), Undelivered: true}
@@ -169,7 +169,7 @@ func (t *Transport) ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 		}
 	}()
 	if isGRPC(u) {
-		return t.askGRPC(a, c, &action, req, credential)
+		return t.sendGRPC(a, c, &action, req, credential)
 	}
 	if hasReferences(c.Result) {
 		resolved := *c
@@ -205,7 +205,7 @@ func (t *Transport) ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 		r = rm.TimedOut(c.Phase, a.Timeout())
 	case cut != nil:
 		r.Reason = rm.Printable(fmt.Sprintf("status %d, body: %s", resp.status, t.describe(cut, a, hidden)), rm.MaxReasonBytes)
-	case c.Phase.Acts():
+	case c.Phase.IsAction():
 		read := actionReading{Action: action, anyBody: c.Identity != "", hidden: hidden, status: resp.status, contentType: resp.contentType}
 		read.body, read.unusable = decodeBody(resp, body)
 		r, body = read.read(c.Phase), read.body
@@ -216,8 +216,8 @@ func (t *Transport) ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 		if c.Identity != "" && resp.identity == "" && r.Cause == failure.ErrorInBody {
 			r.Unavailable = true
 		}
-	case len(body) > rm.MaxAnswerBytes:
-		r.Reason = fmt.Sprintf("status %d, response over the limit of %d bytes", resp.status, rm.MaxAnswerBytes)
+	case len(body) > rm.MaxResponseBytes:
+		r.Reason = fmt.Sprintf("status %d, response over the limit of %d bytes", resp.status, rm.MaxResponseBytes)
 	case c.Phase == rm.List:
 		r = decodeListing(c, resp.status, body)
 	case c.Verify != nil:
@@ -239,8 +239,8 @@ func (t *Transport) ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 	// The participant contract defines 421 as "nothing was done". An action's endpoint is bound by
 	// that only if it has an identity: an adapter may pass on the status of its second upstream call.
 	r.Undelivered = r.Kind == rm.Indefinite && resp.status == http.StatusMisdirectedRequest &&
-		!resp.again && (!c.Phase.Acts() || c.Identity != "")
-	r.Unclear, r.Resent, r.RetryAfter = Unclear(&r, resp.status), resp.again, retryAfter(resp.header)
+		!resp.resent && (!c.Phase.IsAction() || c.Identity != "")
+	r.Unclear, r.Resent, r.RetryAfter = Unclear(&r, resp.status), resp.resent, retryAfter(resp.header)
 	r.Responded, r.Identity = true, resp.identity
 	if r.Kind == rm.Indefinite {
 		r.Cause = cmp.Or(statusCauses[resp.status], r.Cause)
@@ -268,7 +268,7 @@ func (t *Transport) withoutResponse(a *queue.Attempt, c *rm.Call, err error, sen
 // timedOut reports whether an error means that the service got the request and was too slow. A
 // failure to connect is not that, and neither is an attempt that was abandoned early.
 func (t *Transport) timedOut(err error, a *queue.Attempt) bool {
-	return errors.Is(err, os.ErrDeadlineExceeded) && !neverConnected(err) && t.ctx.Err() == nil && a.Hurried() == ""
+	return errors.Is(err, os.ErrDeadlineExceeded) && !neverConnected(err) && t.ctx.Err() == nil && a.AbandonReason() == ""
 }
 
 // missingURL explains why a call has no URL.
@@ -276,7 +276,7 @@ func missingURL(c *rm.Call, e *rm.Endpoint) string {
 	if c.Phase == rm.Prepare && c.Own {
 		return "the service has no vote URL"
 	}
-	if !c.Phase.Acts() {
+	if !c.Phase.IsAction() {
 		return "the service has no " + c.Phase.String() + " URL"
 	}
 	if _, has := e.Actions[c.Action]; !has {
@@ -316,7 +316,7 @@ func unexpectedFormat(resp *response, called *url.URL, hidden secrets, p rm.Phas
 		}
 		return "to " + to + ": redirects are not followed, register the service's final URL"
 	}
-	if e := resp.header.Get("Content-Encoding"); e != "" && bodyBytes > 0 && !p.Acts() {
+	if e := resp.header.Get("Content-Encoding"); e != "" && bodyBytes > 0 && !p.IsAction() {
 		return "with a body in an unrequested Content-Encoding: " + hidden.hideIn(e)
 	}
 	return ""
@@ -332,7 +332,7 @@ func (t *Transport) roundTrip(a *queue.Attempt, req *outgoing, buf *bytes.Buffer
 	t.watchCertificate(resp.conn, req)
 	cut = resp.readBody(buf)
 	a.Leave() // must precede reuse of the connection
-	if cut == nil && buf.Len() <= rm.MaxAnswerBytes {
+	if cut == nil && buf.Len() <= rm.MaxResponseBytes {
 		resp.release()
 	} else {
 		resp.drop()
@@ -352,7 +352,7 @@ func (t *Transport) describe(err error, a *queue.Attempt, hidden secrets) string
 	case t.ctx.Err() != nil:
 		return "the coordinator is shutting down"
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, os.ErrDeadlineExceeded):
-		if why := a.Hurried(); why != "" {
+		if why := a.AbandonReason(); why != "" {
 			return "abandoned: " + why
 		}
 		// The error says which name or address does not respond.

@@ -1,5 +1,5 @@
 // Package rest defines the JSON requests and responses of the REST API, for the server and the command
-// line. Field names match the API contract and the proto file.
+// line. The JSON names match the API contract and the proto file.
 //
 //   - transaction.go, step.go, lock.go, service.go, instance.go, declaration.go, cluster.go, health.go,
 //     audit.go, finding.go, history.go, batch.go: one subject each

@@ -18,5 +18,5 @@ func Encode(v any) ([]byte, error) { return json.Marshal(v, encodeOptions) }
 // EncodeTo writes what Encode returns.
 func EncodeTo(w io.Writer, v any) error { return json.MarshalWrite(w, v, encodeOptions) }
 
-// DecodeAnswer decodes the output of Encode, ignoring fields that this version does not know.
-func DecodeAnswer(b []byte, v any) error { return json.Unmarshal(b, v, encodeOptions) }
+// DecodeResponse decodes the output of Encode, ignoring fields that this version does not know.
+func DecodeResponse(b []byte, v any) error { return json.Unmarshal(b, v, encodeOptions) }

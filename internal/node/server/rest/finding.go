@@ -18,12 +18,12 @@ type Finding struct {
 	Subject     string     `json:"subject,omitzero"`
 	Cause       string     `json:"cause"`
 	Since       Time       `json:"since,omitzero"`
-	Said        string     `json:"said,omitzero"`
+	LastError   string     `json:"said,omitzero"`
 	Affected    []Affected `json:"affected,omitempty"`
 	NotAffected string     `json:"not_affected,omitzero"`
 	NextTry     Time       `json:"next_try,omitzero"`
 	Outlook     string     `json:"outlook"`
-	Ways        []WayOut   `json:"ways"`
+	Remedies    []Remedy   `json:"ways"`
 	Runbook     string     `json:"runbook"`
 }
 
@@ -34,8 +34,8 @@ type Affected struct {
 	List  string `json:"list,omitzero"`
 }
 
-// WayOut is a remedy for a finding in one particular case.
-type WayOut struct {
+// Remedy says what to do about a finding in one particular case.
+type Remedy struct {
 	Case    string `json:"case"`
 	Advice  string `json:"advice"`
 	Command string `json:"command,omitzero"`

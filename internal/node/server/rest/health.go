@@ -1,13 +1,13 @@
 package rest
 
-// HealthAnswer is the body of a successful response from /healthz or /readyz.
-type HealthAnswer struct {
+// HealthResponse is the body of a successful response from /healthz or /readyz.
+type HealthResponse struct {
 	Status  string        `json:"status"`
 	Message string        `json:"message"`
 	Shards  []ShardHealth `json:"shards,omitempty"`
 }
 
-// ShardHealth is one shard's part of HealthAnswer.
+// ShardHealth is one shard's part of HealthResponse.
 type ShardHealth struct {
 	Shard   uint32 `json:"shard"`
 	Leading bool   `json:"leading"`

@@ -29,8 +29,8 @@ type EnlistBody struct {
 	StepKey    *string           `json:"step_key,omitzero"`
 }
 
-// EnlistAnswer is the response to a step.
-type EnlistAnswer struct {
+// EnlistResponse is the response to a step.
+type EnlistResponse struct {
 	Transaction *Transaction     `json:"transaction"`
 	Results     []jsontext.Value `json:"results,omitempty"`
 

@@ -148,8 +148,8 @@ type Branch struct {
 	Own          bool   `json:"own,omitzero"`
 }
 
-// Retried is the response to POST /v1/transactions/{id}/branches/{branch}:retry.
-type Retried struct {
+// RetryResult is the response to POST /v1/transactions/{id}/branches/{branch}:retry.
+type RetryResult struct {
 	Transaction *Transaction `json:"transaction"`
 	Asked       uint32       `json:"asked"` // 0 if the branch had no call to retry
 	Answered    uint32       `json:"answered"`

@@ -206,7 +206,7 @@ func (s *system) awaitFindings(t *testing.T, ops []wire.Operation, want row) {
 			}
 			for _, f := range s.findings(t, op.Service) {
 				// The agent is running all the time.
-				if text := fmt.Sprint(f.Cause, f.Ways); strings.Contains(text, "has not responded") || strings.Contains(text, "Start it.") {
+				if text := fmt.Sprint(f.Cause, f.Remedies); strings.Contains(text, "has not responded") || strings.Contains(text, "Start it.") {
 					t.Fatalf("a false cause: %+v", f)
 				}
 				found = found || want.matches(f)
@@ -232,7 +232,7 @@ func (r row) orders(attempt int) int {
 
 func (r row) matches(f rest.Finding) bool {
 	return f.Kind == string(r.kind) && f.Severity != string(findings.Notice) && strings.Contains(f.Cause, r.cause) &&
-		strings.Contains(f.Said, r.said) && len(f.Ways) > 0 && f.Ways[0].Case == r.remedy
+		strings.Contains(f.LastError, r.said) && len(f.Remedies) > 0 && f.Remedies[0].Case == r.remedy
 }
 
 const orderTimeout = 5 * time.Second

@@ -103,16 +103,16 @@ func (a *auditor) follow(j *job, t *txn.Txn) {
 	}
 	for i := range t.Branches {
 		b := &t.Branches[i]
-		if b.Act != nil && b.Act.Progress == txn.Done && j.answered[i] == 0 {
+		if b.Action != nil && b.Action.Progress == txn.Done && j.answered[i] == 0 {
 			j.answered[i] = at
 			if j.doubted[i] != 0 {
 				w.Hit(DoubtUndone)
 			}
 		}
-		if b.Act != nil && b.Act.Progress == txn.Doubted && j.doubted[i] == 0 {
+		if b.Action != nil && b.Action.Progress == txn.Doubted && j.doubted[i] == 0 {
 			j.doubted[i] = at
 		}
-		if b.Fate != txn.FateOpen && b.Fate != txn.FateFinishing && b.Fate != txn.FatePosted && j.ended[i] == 0 {
+		if b.Status != txn.BranchOpen && b.Status != txn.BranchFinishing && b.Status != txn.BranchInOutbox && j.ended[i] == 0 {
 			j.ended[i] = at
 			a.ends(j, i, b)
 		}
@@ -123,12 +123,12 @@ func (a *auditor) follow(j *job, t *txn.Txn) {
 	switch {
 	case held && j.heldAt <= j.freedAt:
 		j.heldAt = at
-		if t.Posted() {
+		if t.InOutbox() {
 			w.Hit(HeldBack)
 		}
 	case !held && j.heldAt > j.freedAt:
 		j.freedAt = at
-		if t.Posted() {
+		if t.InOutbox() {
 			w.Hit(RanAfterAll)
 		}
 	}
@@ -160,20 +160,20 @@ func (a *auditor) decided(j *job) {
 
 // ends checks that a branch that has ended according to the log has also ended at its service.
 func (a *auditor) ends(j *job, i int, b *txn.Branch) {
-	w, p, f := a.w, &j.parts[i], b.Fate
+	w, p, f := a.w, &j.parts[i], b.Status
 	o := p.service.row(j.id, uint32(i)).outcome
 	wrong := false
 	switch {
 	case j.settled[i] || p.byHand:
-	case f == txn.FateDropped:
+	case f == txn.BranchDropped:
 		wrong = !j.dropped
 		w.Hit(Dropped)
-	case f == txn.FateHazardUnknown && p.kind == txn.Undoable: // left to an operator
+	case f == txn.BranchHazardUnknown && p.kind == txn.Undoable: // left to an operator
 		wrong, p.byHand = j.doubted[i] == 0 || w.NowUs() < j.decidedUs+minute-5*second, true
 		w.Hit(DoubtHazard)
-	case f == txn.FateNeverContacted && p.kind == txn.Undoable:
+	case f == txn.BranchNeverContacted && p.kind == txn.Undoable:
 		wrong = p.sent
-		if b.Act.Progress == txn.Started {
+		if b.Action.Progress == txn.Started {
 			w.Hit(NotContacted)
 		}
 	case p.kind == 0:
@@ -260,7 +260,7 @@ func (a *auditor) called(n *node, c *shard.Call) {
 			}
 		}
 	default:
-		unless(n.Shard.State().Get(c.ID).Branches[i].Act.Progress != txn.Idle, "before its start is in the log")
+		unless(n.Shard.State().Get(c.ID).Branches[i].Action.Progress != txn.Idle, "before its start is in the log")
 		unless(!known(j.answered[i]), "which has already responded")
 		unless(decided != sim.Commit, "after the commit")
 		if decided == sim.Undecided {
@@ -358,7 +358,7 @@ func (a *auditor) notForgotten(n *node, c *shard.Call) {
 // settled reports whether nothing is left to do.
 func (a *auditor) settled() bool {
 	tip := a.w.log.tip
-	return tip.Live() == 0 && len(tip.Posted()) == 0 && tip.Hazards() == 0 && !tip.Paused()
+	return tip.Live() == 0 && len(tip.OutboxIDs()) == 0 && tip.Hazards() == 0 && !tip.Paused()
 }
 
 // final compares the state of the services with the log at the end of the run.

@@ -42,7 +42,7 @@ func (j *job) recordBegin() {
 	b := &txn.Begin{ID: j.id, TimeoutMs: 1000}
 	for i := range j.parts {
 		p := &j.parts[i]
-		b.Branches = append(b.Branches, txn.BeginBranch{Service: p.service.name, Generation: 1, Ops: [][]byte{payload}, Act: p.action()})
+		b.Branches = append(b.Branches, txn.BeginBranch{Service: p.service.name, Generation: 1, Ops: [][]byte{payload}, Action: p.action()})
 	}
 	j.record(txn.AppendBegin(nil, b))
 }
@@ -96,7 +96,7 @@ func TestServiceMayForgetALostStepBeforeTheDecision(t *testing.T) {
 	for sealed, want := range map[bool]string{true: "", false: "a service may forget t1/2"} {
 		wantComplaint(t, script([]txn.ActionKind{txn.Check, txn.Retriable}, func(j *job) {
 			w, receiver := j.w, j.parts[1].service
-			check := &txn.CheckBack{Service: j.parts[0].service.name, Generation: 1, Action: "act", Payload: payload}
+			check := &txn.CheckAction{Service: j.parts[0].service.name, Generation: 1, Action: "act", Payload: payload}
 			j.record(txn.AppendOpen(nil, &txn.Open{ID: j.id, TimeoutMs: 1000, IdleMs: 1000, Check: check}))
 			b := w.backUp()
 			j.require(j.call(shard.PhaseDo, 1) == sim.Done, "a message of the old cluster")
@@ -126,7 +126,7 @@ func TestDoubtedActionMayBeCompensatedWithoutAHazard(t *testing.T) {
 			if left == sim.Undone {
 				j.call(shard.PhaseUndo, 0)
 			}
-			j.record(txn.AppendAck(nil, txn.Ack{ID: j.id, Fate: txn.FateDone}))
+			j.record(txn.AppendAck(nil, txn.Ack{ID: j.id, Status: txn.BranchDone}))
 			j.require(j.doubted[0] != 0 && j.answered[0] > j.doubted[0] && !j.listed, "a doubt that a response has ended")
 			j.w.audit.final()
 		}), want)
@@ -147,7 +147,7 @@ func TestLateResponseMayReopenAResolvedHazard(t *testing.T) {
 			reopened := false
 			w.At(minute, func() {
 				j.call(shard.PhaseUndo, 0)
-				j.record(txn.AppendAck(nil, txn.Ack{ID: j.id, Fate: txn.FateDone}))
+				j.record(txn.AppendAck(nil, txn.Ack{ID: j.id, Status: txn.BranchDone}))
 				reopened = w.log.tip.Hazards() == 1
 				w.log.elect(0)
 			})

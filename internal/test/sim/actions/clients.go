@@ -141,10 +141,10 @@ func (j *job) submit() {
 	for i := range j.parts {
 		p := &j.parts[i]
 		b.Branches = append(b.Branches,
-			txn.BeginBranch{Service: p.service.name, Generation: 1, Ops: [][]byte{payload}, Act: p.action(), After: p.after})
+			txn.BeginBranch{Service: p.service.name, Generation: 1, Ops: [][]byte{payload}, Action: p.action(), After: p.after})
 		needs = append(needs, p.needs()...)
 	}
-	b.Locks = lock.Fold(needs)
+	b.Locks = lock.Normalize(needs)
 	command := txn.AppendBegin(nil, &b)
 	if j.w.Chance(10) {
 		j.w.At(j.w.Around(second), j.rollBack)
@@ -174,7 +174,7 @@ func (j *job) open() {
 	o := txn.Open{ID: j.id, TimeoutMs: sim.Pick[uint32](j.w.Dice, 3_000, 20_000), IdleMs: sim.Pick[uint32](j.w.Dice, 500, 5_000)}
 	first := 0
 	if p := &j.parts[0]; p.kind == txn.Check {
-		o.Check = &txn.CheckBack{Service: p.service.name, Generation: 1, Action: "act", Payload: payload}
+		o.Check = &txn.CheckAction{Service: p.service.name, Generation: 1, Action: "act", Payload: payload}
 		first = 1
 	}
 	command := txn.AppendOpen(nil, &o)
@@ -200,7 +200,7 @@ func (j *job) enlist(i int) {
 	p := &j.parts[i]
 	c := txn.Enlist{
 		ID: j.id, Step: uint32(i), Branches: []txn.EnlistBranch{{Service: p.service.name, Generation: 1}},
-		Ops: []txn.EnlistOp{{Payload: payload, Act: p.action()}}, Locks: lock.Fold(p.needs()),
+		Ops: []txn.EnlistOp{{Payload: payload, Action: p.action()}}, Locks: lock.Normalize(p.needs()),
 	}
 	command := txn.AppendEnlist(nil, &c)
 	j.insist(func(t shard.Token) shard.Event {
@@ -236,7 +236,7 @@ func (j *job) commitLocally() {
 
 // checked responds to the check of whether the client's local transaction has committed. A negative
 // response is final: the local transaction can no longer commit.
-func (j *job) checked() (shard.AnswerKind, sim.Outcome) {
+func (j *job) checked() (shard.ResponseKind, sim.Outcome) {
 	if j.local == sim.Committed {
 		j.w.Hit(CheckCommits)
 		return shard.Executed, sim.Done

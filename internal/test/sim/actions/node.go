@@ -76,7 +76,7 @@ func (n *node) lead(term uint64) {
 
 func (n *node) follow() {
 	n.term = 0
-	n.Step(&shard.Follow{})
+	n.Step(&shard.StepDown{})
 }
 
 // failAppends drops some in-flight proposals without a crash. The driver then restarts its leadership in

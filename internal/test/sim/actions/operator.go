@@ -18,7 +18,7 @@ func (w *world) operator() {
 			continue
 		}
 		for i := range t.Branches {
-			if f := t.Branches[i].Fate; f == txn.FateFinishing || f == txn.FatePosted {
+			if f := t.Branches[i].Status; f == txn.BranchFinishing || f == txn.BranchInOutbox {
 				late := w.opt.SettleUs > 0 && w.NowUs() > j.decidedUs+w.opt.SettleUs+int64(j.parts[i].delayMs)*ms
 				if late && !w.healed || j.settled[i] {
 					j.settle(i, f)
@@ -26,16 +26,16 @@ func (w *world) operator() {
 			}
 		}
 		if t.Status.Ended() && t.NeedsOperator() && w.Chance(50) {
-			posted := sim.Pick(w.Dice, shard.RunPosted, shard.DropPosted)
+			posted := sim.Pick(w.Dice, shard.RunAfterCommit, shard.DropAfterCommit)
 			w.ask(func(token shard.Token) shard.Event {
-				return &shard.Resolve{Token: token, ID: j.id, Note: "seen", Posted: posted}
+				return &shard.Resolve{Token: token, ID: j.id, Note: "seen", AfterCommit: posted}
 			})
 		}
 	}
 }
 
 // settle ends a branch at its service and reports the resulting state to the coordinator.
-func (j *job) settle(i int, f txn.Fate) {
+func (j *job) settle(i int, f txn.BranchStatus) {
 	p := &j.parts[i]
 	r := p.service.row(j.id, uint32(i))
 	j.settled[i], p.byHand = true, true
@@ -45,7 +45,7 @@ func (j *job) settle(i int, f txn.Fate) {
 		if j.decision == sim.Commit && j.w.Chance(80) {
 			r.outcome = sim.Committed
 		}
-	case f == txn.FatePosted && r.outcome == sim.Nothing && j.w.Chance(50):
+	case f == txn.BranchInOutbox && r.outcome == sim.Nothing && j.w.Chance(50):
 		r.outcome = sim.Done
 		r.effects++
 	case p.kind != 0 && r.outcome == sim.Nothing, p.kind == txn.Undoable && r.outcome == sim.Done && j.w.Chance(70):

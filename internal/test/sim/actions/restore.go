@@ -62,8 +62,8 @@ func (w *world) restore(b *backup) {
 	w.Hit(Restored)
 	w.Line("restored from entry %d, paused: %t", b.entries, paused)
 	cluster, _ := w.log.tip.Cluster()
-	change := txn.Reincarnation{Cluster: cluster, Incarnation: w.incarnation, ExpireMs: w.time().WallMs, Pause: paused}
-	snapshots, err := txn.Reincarnate(change, b.snapshot)
+	change := txn.RestoreOptions{Cluster: cluster, Incarnation: w.incarnation, ExpireMs: w.time().WallMs, Pause: paused}
+	snapshots, err := txn.RestoreSnapshots(change, b.snapshot)
 	if err == nil {
 		w.log.tip, err = txn.Restore(0, 1, snapshots[0])
 	}

@@ -79,7 +79,7 @@ func (s *service) intercept(c *shard.Call) (d shard.CallDone, intercepted bool) 
 		s.poisoned = true
 		return shard.CallDone{Reason: "status 429", RetryAfterUs: w.UpTo(20 * second)}, true
 	case retry && p.kind != txn.Check && w.Chance(w.opt.GatewayPct):
-		return shard.CallDone{Answer: shard.Refused, Reason: "the gateway refuses"}, true
+		return shard.CallDone{Response: shard.Refused, Reason: "the gateway refuses"}, true
 	}
 	return d, false
 }
@@ -122,7 +122,7 @@ func (s *service) serve(c *shard.Call) (d shard.CallDone) {
 		}
 	}
 	r.outcome = next
-	return shard.CallDone{Answer: answer, Reason: "says " + answer.String()}
+	return shard.CallDone{Response: answer, Reason: "says " + answer.String()}
 }
 
 // mayBreak occasionally ends a prepared branch unilaterally, violating the contract.
@@ -189,7 +189,7 @@ func (s *service) act(c *shard.Call) (d shard.CallDone) {
 		w.Line("%s: %s is %s", s.name, w.name(c.ID, c.Branch), next)
 	}
 	r.outcome = next
-	d = shard.CallDone{Answer: answer, Reason: "says " + answer.String(), Definite: s.sdk && answer == shard.Refused}
+	d = shard.CallDone{Response: answer, Reason: "says " + answer.String(), Definite: s.sdk && answer == shard.Refused}
 	if answer == shard.Executed {
 		d.Results, d.Unmasked, d.Unusable = [][]byte{[]byte(`"masked"`)}, r.result, p.unusable
 	}

@@ -43,7 +43,7 @@ type claim struct {
 
 type saying struct {
 	id txnid.ID
-	k  shard.AnswerKind
+	k  shard.ResponseKind
 }
 
 // book is the auditor's record of a transaction.

@@ -83,7 +83,7 @@ func (g *group) durable(index uint64, e *rec) {
 			}
 		case txn.EffectReleased:
 			g.released[f.ID] = g.released[f.ID] || f.Name == "" && !f.Waiting
-		case txn.EffectGiveWay:
+		case txn.EffectYieldRequested:
 			if _, ok := g.wounds[f.ID]; !ok {
 				g.wounds[f.ID] = index
 			}
@@ -139,7 +139,7 @@ func (g *group) decides(index uint64, e *rec, t *txn.Txn, victims map[txnid.ID]b
 	}
 	if t.Abort == nil {
 		for i := range t.Branches {
-			if t.Branches[i].Fate != txn.FateReadOnly {
+			if t.Branches[i].Status != txn.BranchReadOnly {
 				b.yes[uint32(i)] = true
 				if !g.said[saying{t.ID, shard.VoteYes}] && t.Branches[i].Settled == nil {
 					w.Fail("shard %d: %s committed without a yes vote", g.shard, t.ID)

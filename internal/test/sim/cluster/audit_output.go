@@ -46,8 +46,8 @@ func (g *group) called(r *replica, call *shard.Call) {
 
 // served records a participant's response.
 func (g *group) served(call *shard.Call, d *shard.CallDone) {
-	if d.Answer != shard.Indefinite {
-		g.said[saying{call.ID, d.Answer}] = true
+	if d.Response != shard.Indefinite {
+		g.said[saying{call.ID, d.Response}] = true
 	}
 	if d.Reason == sessions.OlderTerm && call.Term < g.oracle.Term() {
 		g.c.w.Hit(ZombieRefused)
@@ -66,7 +66,7 @@ func (g *group) messaged(r *replica, m *shard.Message) {
 		if at, ok := g.claims[claim{m.ID, m.Request, m.Token}]; !ok || at > r.applied {
 			w.Fail("%s: reported request %d of %s as granted without an applied grant", r, m.Request, m.ID)
 		}
-	case shard.MessageGiveWay:
+	case shard.MessageYieldRequest:
 		if at, ok := g.wounds[m.ID]; !ok || at > r.applied {
 			w.Fail("%s: requested that %s yield without an applied wound", r, m.ID)
 		}
@@ -85,7 +85,7 @@ func (g *group) messaged(r *replica, m *shard.Message) {
 
 // heard records that a leader has received a message.
 func (g *group) heard(r *replica, m *shard.Message) {
-	if m.Kind == shard.MessageGiveWay {
+	if m.Kind == shard.MessageYieldRequest {
 		g.gaveWay[m.ID] = true
 		r.lead.asked[m.ID] = true
 	}

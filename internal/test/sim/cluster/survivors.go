@@ -173,7 +173,7 @@ func (s *survivors) restore() {
 	if slices.ContainsFunc(states, func(st *txn.State) bool { return !st.Booted() }) {
 		return // a shard's first entry was stale
 	}
-	change := txn.Reincarnation{Cluster: [16]byte{1}, Incarnation: 2, ExpireMs: uint64(sim.StartMs + w.NowUs()/1000)}
+	change := txn.RestoreOptions{Cluster: [16]byte{1}, Incarnation: 2, ExpireMs: uint64(sim.StartMs + w.NowUs()/1000)}
 	states, err := txn.PlanRestore(states, change)
 	if err != nil {
 		w.Fail("restore: %v", err)
@@ -327,7 +327,7 @@ func needsKey(t *txn.Txn, key string) bool {
 // rejectedService returns a registered service that some shard does not admit, or "".
 func rejectedService(states []*txn.State) string {
 	for _, v := range states[0].Services() {
-		if !v.Draining && slices.ContainsFunc(states, func(st *txn.State) bool { return st.Admits(v.Name, v.Generation) != "" }) {
+		if !v.Draining && slices.ContainsFunc(states, func(st *txn.State) bool { return st.BranchRejection(v.Name, v.Generation) != "" }) {
 			return v.Name
 		}
 	}

@@ -106,7 +106,7 @@ func (r *restored) serve(c *shard.Call) *shard.CallDone {
 		next = sim.Voted(answer, c.OnePhase)
 	}
 	r.rows[row{c.Service, c.ID}] = next
-	return &shard.CallDone{ID: c.ID, Branch: c.Branch, Phase: c.Phase, Attempt: c.Attempt, Term: c.Term, Answer: answer}
+	return &shard.CallDone{ID: c.ID, Branch: c.Branch, Phase: c.Phase, Attempt: c.Attempt, Term: c.Term, Response: answer}
 }
 
 // audit checks a transaction that the restored cluster has ended. It is nil if it has been forgotten, and so was no hazard.
@@ -122,7 +122,7 @@ func (r *restored) audit(g *group, t *txn.Txn) {
 		switch outcome := r.row(service, t.ID); {
 		case outcome == sim.Prepared:
 			r.Fail("%s stays prepared at %s after the restore", t.ID, service)
-		case t.Abort == nil && (outcome == sim.RolledBack || outcome == sim.Refused) && t.Branches[i].Fate != txn.FateReadOnly:
+		case t.Abort == nil && (outcome == sim.RolledBack || outcome == sim.Refused) && t.Branches[i].Status != txn.BranchReadOnly:
 			r.Fail("the restored cluster has committed half of %s: it is %s at %s", t.ID, outcome, service)
 		case t.Abort != nil && outcome == sim.Committed && !t.Hazard():
 			r.Fail("%s has aborted after the restore, and is committed at %s, but is no hazard", t.ID, service)

@@ -71,7 +71,7 @@ func (z *zoned) start() {
 	for i := range z.opt.Nodes {
 		founders = append(founders, placement.Member{ID: memberID(i), Up: true, Zone: fmt.Sprint(z.zones[i])})
 	}
-	z.want = placement.Found(founders, z.w.Options().Shards, z.opt.Replicas)
+	z.want = placement.InitialVoters(founders, z.w.Options().Shards, z.opt.Replicas)
 	z.found(func(shard int) []int { return nodeIDs(z.want[shard]) })
 	z.every(300_000, func() {
 		if len(z.nodes) < z.opt.Grow {

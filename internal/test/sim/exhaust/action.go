@@ -43,7 +43,7 @@ func result(branch uint32) []byte { return strconv.AppendUint(nil, uint64(branch
 
 // act has a service execute a do or an undo. first is the response to a do that the service has not seen
 // before.
-func (w *world) act(c *call, r *row, first shard.AnswerKind) shard.AnswerKind {
+func (w *world) act(c *call, r *row, first shard.ResponseKind) shard.ResponseKind {
 	answer, next := r.outcome.Acted(c.Phase)
 	if answer == shard.Indefinite {
 		answer, next = first, sim.Done

@@ -164,7 +164,7 @@ func (w *world) choices() (list []choice) {
 
 func (w *world) callChoices(k int, c *call, add func(choiceKind, int, int, int)) {
 	if c.inNetwork && !(c.LocalCheck && w.checkWaits(c.txn)) {
-		votes := []shard.AnswerKind{shard.Indefinite}
+		votes := []shard.ResponseKind{shard.Indefinite}
 		if (c.Phase == shard.PhasePrepare || c.Phase == shard.PhaseDo) && !c.LocalCheck &&
 			w.rows[c.txn][c.Branch].vote == shard.Indefinite && w.rows[c.txn][c.Branch].outcome == sim.Nothing {
 			votes = w.cfg.Work[c.txn].Branches[c.Branch].Votes
@@ -237,7 +237,7 @@ func (w *world) take(ch *choice) {
 		w.unless(w.requests[a].node < 0, "a canceled request got no reply")
 	case deliver:
 		w.left.Doubles -= int(ch.c)
-		w.deliver(w.calls[a], shard.AnswerKind(ch.b), ch.c == 1)
+		w.deliver(w.calls[a], shard.ResponseKind(ch.b), ch.c == 1)
 	case answer:
 		c := w.calls[a]
 		w.done(c, c.answer, "")
@@ -273,7 +273,7 @@ func (w *world) take(ch *choice) {
 		w.catchUp(w.leader)
 	case follow:
 		w.nodes[a].claims = false
-		w.step(a, &shard.Follow{})
+		w.step(a, &shard.StepDown{})
 	case applyOld:
 		w.apply(a)
 	case defect:
@@ -337,7 +337,7 @@ func (w *world) send(kind requestKind, t, node int) {
 const refused = "no connection"
 
 // done delivers the single response to a call to the node that made it.
-func (w *world) done(c *call, a shard.AnswerKind, why string) {
+func (w *world) done(c *call, a shard.ResponseKind, why string) {
 	i := c.from
 	c.from, c.answered = -1, false
 	w.sweep()
@@ -347,7 +347,7 @@ func (w *world) done(c *call, a shard.AnswerKind, why string) {
 		Phase:       c.Phase,
 		Attempt:     c.Attempt,
 		Term:        c.Term,
-		Answer:      a,
+		Response:    a,
 		Reason:      why,
 		Undelivered: why == refused,
 		StillOpen:   c.LocalCheck && a == shard.Indefinite && why == "",
@@ -386,8 +386,8 @@ func (w *world) explain(ch choice) string {
 		return fmt.Sprintf("%s %d", name, w.requests[a].token)
 	case deliver, answer, giveUp, refuse:
 		text := name + " " + w.calls[a].text()
-		if shard.AnswerKind(ch.b) != shard.Indefinite {
-			text += " => " + shard.AnswerKind(ch.b).String()
+		if shard.ResponseKind(ch.b) != shard.Indefinite {
+			text += " => " + shard.ResponseKind(ch.b).String()
 		}
 		if ch.kind == answer {
 			text += " => " + w.calls[a].answer.String()

@@ -69,29 +69,29 @@ const database = 2
 type Part struct {
 	Service int // 0, 1 or database
 	Mode    lock.Mode
-	Votes   []shard.AnswerKind
+	Votes   []shard.ResponseKind
 }
 
 var (
-	yes       = []shard.AnswerKind{shard.VoteYes}
-	yesNo     = []shard.AnswerKind{shard.VoteYes, shard.VoteNo}
-	yesRead   = []shard.AnswerKind{shard.VoteYes, shard.VoteReadOnly}
-	any3      = []shard.AnswerKind{shard.VoteYes, shard.VoteNo, shard.VoteReadOnly}
-	does      = []shard.AnswerKind{shard.Executed}
-	mayRefuse = []shard.AnswerKind{shard.Executed, shard.Refused}
+	yes       = []shard.ResponseKind{shard.VoteYes}
+	yesNo     = []shard.ResponseKind{shard.VoteYes, shard.VoteNo}
+	yesRead   = []shard.ResponseKind{shard.VoteYes, shard.VoteReadOnly}
+	any3      = []shard.ResponseKind{shard.VoteYes, shard.VoteNo, shard.VoteReadOnly}
+	does      = []shard.ResponseKind{shard.Executed}
+	mayRefuse = []shard.ResponseKind{shard.Executed, shard.Refused}
 	services  = [...]string{"a", "b", database: "db"}
 	charge    = &txn.Action{Name: "charge", Kind: txn.Undoable, InOrder: true}
 	mail      = &txn.Action{Name: "mail", Kind: txn.Retriable}
 )
 
 // transfer returns a transaction with one branch at each service.
-func transfer(wait shard.WaitMode, mode lock.Mode, votesA, votesB []shard.AnswerKind) Work {
+func transfer(wait shard.WaitMode, mode lock.Mode, votesA, votesB []shard.ResponseKind) Work {
 	return Work{Wait: wait, Branches: []Part{{0, mode, votesA}, {1, mode, votesB}}}
 }
 
 // trip returns a transaction with a prepared branch, two actions with a compensation (undo), and one
 // action that runs after the commit. Only the second action leaves tombstones.
-func trip(votes, first, second []shard.AnswerKind) Work {
+func trip(votes, first, second []shard.ResponseKind) Work {
 	return Work{
 		Wait:     shard.WaitCompleted,
 		Branches: []Part{{0, lock.X, votes}, {1, lock.X, first}, {1, lock.X, second}, {1, lock.X, does}},
@@ -104,7 +104,7 @@ func trip(votes, first, second []shard.AnswerKind) Work {
 }
 
 // order returns a transaction with decided_by, a prepared branch and the given actions.
-func order(votes []shard.AnswerKind, actions ...*txn.Action) Work {
+func order(votes []shard.ResponseKind, actions ...*txn.Action) Work {
 	w := Work{Local: true, Wait: shard.WaitDecided, Branches: []Part{{0, lock.X, votes}}, Actions: map[int]*txn.Action{}}
 	for _, a := range actions {
 		w.Actions[len(w.Branches)] = a
@@ -116,6 +116,6 @@ func order(votes []shard.AnswerKind, actions ...*txn.Action) Work {
 }
 
 // single returns a one-phase transaction.
-func single(service int, votes []shard.AnswerKind) Work {
+func single(service int, votes []shard.ResponseKind) Work {
 	return Work{Wait: shard.WaitDecided, OnePhase: true, Branches: []Part{{service, lock.X, votes}}}
 }

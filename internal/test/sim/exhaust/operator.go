@@ -9,7 +9,7 @@ import (
 // owes reports whether a branch can be settled according to the leader's state.
 func (w *world) owes(t, branch int) bool {
 	rec := w.nodes[w.leader].sh.State().Get(w.ids[t])
-	return rec != nil && branch < len(rec.Branches) && (rec.Branches[branch].Fate == txn.FateFinishing || rec.Revoked != nil)
+	return rec != nil && branch < len(rec.Branches) && (rec.Branches[branch].Status == txn.BranchFinishing || rec.Revoked != nil)
 }
 
 // settle has an operator end a branch at its participant according to the decision, and then report the

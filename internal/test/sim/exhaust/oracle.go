@@ -312,7 +312,8 @@ func (w *world) rests() {
 	n := w.nodes[w.leader]
 	w.unless(n.sh.Leading(), "no leader")
 	w.unless(n.sh.State().Live() == 0, "%d transactions never end", n.sh.State().Live())
-	w.unless(n.sh.State().Mail() == 0 || slices.ContainsFunc(w.ids, w.heldByLostVote), "%d actions stay in the outbox", n.sh.State().Mail())
+	w.unless(n.sh.State().TotalOutboxSize() == 0 || slices.ContainsFunc(w.ids, w.heldByLostVote),
+		"%d actions stay in the outbox", n.sh.State().TotalOutboxSize())
 	w.unless(n.sh.State().LockOwners() == 0, "%d owners never release their locks", n.sh.State().LockOwners())
 	for i := range w.requests {
 		q := &w.requests[i]

@@ -7,10 +7,10 @@ import (
 
 // row is a participant's durable state for a branch.
 type row struct {
-	outcome   sim.Outcome      // stays Nothing after a read-only vote, which writes no row
-	vote      shard.AnswerKind // the first vote; a deterministic service always repeats it
-	token     string           // fencing token of the execution
-	endedBy   bool             // the participant ended the branch unilaterally
+	outcome   sim.Outcome        // stays Nothing after a read-only vote, which writes no row
+	vote      shard.ResponseKind // the first vote; a deterministic service always repeats it
+	token     string             // fencing token of the execution
+	endedBy   bool               // the participant ended the branch unilaterally
 	executed  int
 	decidedBy string // as in the prepare
 	fenced    bool   // a restored cluster has called, so calls of the old one are rejected
@@ -19,7 +19,7 @@ type row struct {
 
 // deliver has the participant execute a call. vote is its vote if it executes the branch for the first
 // time. If keep is set, a duplicate of the call stays in the network.
-func (w *world) deliver(c *call, vote shard.AnswerKind, keep bool) {
+func (w *world) deliver(c *call, vote shard.ResponseKind, keep bool) {
 	answer := w.execute(c, vote)
 	c.inNetwork, c.delivered = keep, true
 	if c.from >= 0 && !c.answered {
@@ -28,7 +28,7 @@ func (w *world) deliver(c *call, vote shard.AnswerKind, keep bool) {
 	w.sweep()
 }
 
-func (w *world) execute(c *call, vote shard.AnswerKind) shard.AnswerKind {
+func (w *world) execute(c *call, vote shard.ResponseKind) shard.ResponseKind {
 	r := &w.rows[c.txn][c.Branch]
 	if c.LocalCheck {
 		return checkAnswers[w.check(c.txn)]
@@ -53,7 +53,7 @@ func (w *world) execute(c *call, vote shard.AnswerKind) shard.AnswerKind {
 	return answer
 }
 
-func (w *world) prepare(c *call, r *row, vote shard.AnswerKind) shard.AnswerKind {
+func (w *world) prepare(c *call, r *row, vote shard.ResponseKind) shard.ResponseKind {
 	if r.vote != shard.Indefinite { // the branch was read-only, or its row was lost
 		vote = r.vote
 	}

@@ -49,7 +49,7 @@ func (w *world) backUp() {
 // restore starts a new cluster, in which the ids up to expireMs cannot begin.
 func (w *world) restore(expireMs uint64) {
 	b := w.backup
-	snapshots, err := txn.Reincarnate(txn.Reincarnation{Cluster: cluster, Incarnation: 2, ExpireMs: expireMs}, b.snapshot)
+	snapshots, err := txn.RestoreSnapshots(txn.RestoreOptions{Cluster: cluster, Incarnation: 2, ExpireMs: expireMs}, b.snapshot)
 	w.unless(err == nil, "restore: %v", err)
 	b.snapshot = snapshots[0]
 	w.backup, w.restored = nil, b

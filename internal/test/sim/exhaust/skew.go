@@ -48,7 +48,7 @@ type skew struct {
 func newSkew(cfg *Config) *skew {
 	w := &skew{cfg: cfg, nowUs: startUs, submitted: make([]bool, len(cfg.Work)), marked: make([]bool, len(cfg.Work))}
 	for t := range cfg.Work { // from the oldest to the youngest
-		w.ids = append(w.ids, txnid.New(wallMs-uint64(len(cfg.Work)-t), [10]byte{}).At(cfg.Work[t].Home, 2))
+		w.ids = append(w.ids, txnid.New(wallMs-uint64(len(cfg.Work)-t), [10]byte{}).WithHome(cfg.Work[t].Home, 2))
 		w.rows = append(w.rows, make([]sim.Outcome, len(cfg.Work[t].Branches)))
 	}
 	w.start(nil)
@@ -173,12 +173,12 @@ func (w *skew) submit(t int) {
 func (w *skew) serve(c *shard.Call) {
 	t := slices.Index(w.ids, c.ID)
 	row := &w.rows[t][c.Branch]
-	var answer shard.AnswerKind
+	var answer shard.ResponseKind
 	switch {
 	case c.LocalCheck && w.marked[t]:
-		answer = shard.SaysCommitted
+		answer = shard.ReportsCommitted
 	case c.LocalCheck:
-		answer = shard.SaysRolledBack
+		answer = shard.ReportsRolledBack
 	default:
 		locked := slices.Contains(w.shards[lockShards[c.Service]].State().HeldKeys(c.ID, "", txn.MaxNeeds), c.Service+"/k")
 		if c.Phase == shard.PhasePrepare && (*row == sim.Nothing || row.InDoubt()) && !locked {
@@ -189,7 +189,7 @@ func (w *skew) serve(c *shard.Call) {
 			*row = sim.Voted(answer, c.OnePhase)
 		}
 	}
-	w.step(w.cfg.Work[t].Home, &shard.CallDone{ID: c.ID, Branch: c.Branch, Phase: c.Phase, Attempt: c.Attempt, Term: c.Term, Answer: answer})
+	w.step(w.cfg.Work[t].Home, &shard.CallDone{ID: c.ID, Branch: c.Branch, Phase: c.Phase, Attempt: c.Attempt, Term: c.Term, Response: answer})
 }
 
 // restore captures the second shard, and replaces the cluster. The participants keep their state.
@@ -199,7 +199,7 @@ func (w *skew) restore() {
 			w.captured[i] = snapshotOf(sh.State())
 		}
 	}
-	snapshots, err := txn.Reincarnate(txn.Reincarnation{Cluster: cluster, Incarnation: 2, ExpireMs: wallMs}, w.captured[:]...)
+	snapshots, err := txn.RestoreSnapshots(txn.RestoreOptions{Cluster: cluster, Incarnation: 2, ExpireMs: wallMs}, w.captured[:]...)
 	must(err)
 	w.captured, w.restored = [2][]byte{}, true
 	clear(w.submitted) // clients send nothing to the restored cluster

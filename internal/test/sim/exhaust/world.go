@@ -60,7 +60,7 @@ type node struct {
 	sh       *shard.Shard
 	nowUs    int64
 	applied  int
-	claims   bool     // has received Lead, and no Follow since
+	claims   bool     // has received Lead, and no StepDown since
 	led      bool     // has applied the LEAD of the current leadership
 	lead     []byte   // that LEAD entry
 	opened   int      // number of leaderships so far
@@ -79,7 +79,7 @@ type call struct {
 	inNetwork bool
 	delivered bool
 	answered  bool // the response is in flight
-	answer    shard.AnswerKind
+	answer    shard.ResponseKind
 }
 
 // request is a client request.
@@ -170,10 +170,10 @@ func (c *Config) begin(t int, id txnid.ID, variant byte) *txn.Begin {
 	var needs []lock.Need
 	for i, p := range work.Branches {
 		b.Branches = append(b.Branches,
-			txn.BeginBranch{Service: services[p.Service], Generation: generation, Ops: [][]byte{{variant}}, Act: work.Actions[i]})
+			txn.BeginBranch{Service: services[p.Service], Generation: generation, Ops: [][]byte{{variant}}, Action: work.Actions[i]})
 		needs = append(needs, lock.Need{Key: services[p.Service] + "/k", Mode: p.Mode})
 	}
-	b.Locks = lock.Fold(needs)
+	b.Locks = lock.Normalize(needs)
 	return b
 }
 
@@ -300,7 +300,7 @@ func (w *world) relead(lost lostKind) {
 		n.inFlight = n.inFlight[1:]
 	}
 	n.claims = false
-	w.step(w.leader, &shard.Follow{})
+	w.step(w.leader, &shard.StepDown{})
 	w.propose(w.leader)
 }
 

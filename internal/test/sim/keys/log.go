@@ -33,7 +33,7 @@ func (l *shardLog) elect() {
 	w := l.w
 	if old := l.leader; old != nil {
 		l.deposed = old
-		w.At(int64(w.IntN(2))*w.UpTo(3*second), func() { old.Step(&shard.Follow{}) })
+		w.At(int64(w.IntN(2))*w.UpTo(3*second), func() { old.Step(&shard.StepDown{}) })
 	}
 	cfg := shard.DefaultConfig()
 	cfg.Shard, cfg.Shards, cfg.HashCheckIntervalUs, cfg.RetentionMs = l.index, uint32(w.opt.Shards), 0, 1
@@ -72,7 +72,7 @@ func (r *replica) reply(reply *shard.Reply) {
 func (r *replica) call(c *shard.Call) {
 	w := r.log.w
 	w.At(w.Around(20*ms), func() {
-		r.Step(&shard.CallDone{ID: c.ID, Branch: c.Branch, Phase: c.Phase, Attempt: c.Attempt, Term: c.Term, Answer: w.serve(c)})
+		r.Step(&shard.CallDone{ID: c.ID, Branch: c.Branch, Phase: c.Phase, Attempt: c.Attempt, Term: c.Term, Response: w.serve(c)})
 	})
 }
 

@@ -105,7 +105,7 @@ func (q *request) send(r *replica, id txnid.ID, token *shard.Token, ev shard.Eve
 	w := q.w
 	w.lastToken++
 	*token, r.waiting[w.lastToken] = w.lastToken, done
-	r.Step(&shard.As{Token: *token, Caller: shard.Caller{Name: q.owner}, Request: ev})
+	r.Step(&shard.WithCaller{Token: *token, Caller: shard.Caller{Name: q.owner}, Request: ev})
 	if w.fault(20) {
 		w.At(w.UpTo(30*ms), func() { r.Step(&shard.Cancel{Token: *token, ID: id}) })
 	}

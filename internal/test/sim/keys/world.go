@@ -112,7 +112,7 @@ func (w *world) audit(e *txn.Effect) {
 				q.id, q.scopedKey, holder.id, holder.committed, holder.hazard)
 		}
 		w.holders[q.scopedKey] = q
-	case e.Kind == txn.EffectBeginRefused && w.holders[q.scopedKey] != nil:
+	case e.Kind == txn.EffectBeginRejected && w.holders[q.scopedKey] != nil:
 		w.Hit(rejectedByLog)
 	case e.Kind == txn.EffectDecided:
 		q.committed = e.Txn.Abort == nil
@@ -122,7 +122,7 @@ func (w *world) audit(e *txn.Effect) {
 }
 
 // serve returns the participant's response to a call.
-func (w *world) serve(c *shard.Call) shard.AnswerKind {
+func (w *world) serve(c *shard.Call) shard.ResponseKind {
 	switch q := w.requests[c.ID]; {
 	case w.fault(w.opt.HangPct):
 		return shard.Indefinite
@@ -132,7 +132,7 @@ func (w *world) serve(c *shard.Call) shard.AnswerKind {
 		return shard.VoteYes
 	case c.Phase == shard.PhaseRollback && q.disobeys:
 		q.hazard = true
-		return shard.SaysCommitted
+		return shard.ReportsCommitted
 	}
 	return shard.Acknowledged
 }

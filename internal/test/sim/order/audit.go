@@ -27,10 +27,10 @@ func (m *message) String() string {
 	return fmt.Sprintf("%s branch %d (%s)", m.job.id, m.branch+1, m.order)
 }
 
-// fate returns the state of a message in its home's log, or 0 if the log does not have it.
-func (w *world) fate(m *message) txn.Fate {
+// messageStatus returns the state of a message in its home's log, or 0 if the log does not have it.
+func (w *world) messageStatus(m *message) txn.BranchStatus {
 	if t := w.home(m.job.id).state.Get(m.job.id); t != nil && int(m.branch) < len(t.Branches) {
-		return t.Branches[m.branch].Fate
+		return t.Branches[m.branch].Status
 	}
 	return 0
 }
@@ -108,7 +108,7 @@ func (w *world) auditCall(from *replica, j *job, c *shard.Call) {
 	k := w.key(m.order)
 	for _, other := range k.committed {
 		earlier := other.job == j && other.branch < m.branch || other.job != j && other.job.committedAt < j.readyAt
-		if earlier && w.fate(other) == txn.FatePosted {
+		if earlier && w.messageStatus(other) == txn.BranchInOutbox {
 			w.Fail("%s was sent before %s, which committed first", m, other)
 		}
 	}
@@ -117,7 +117,8 @@ func (w *world) auditCall(from *replica, j *job, c *shard.Call) {
 			continue
 		}
 		for branch := range uint32(len(other.branches) + 1) {
-			if o := other.messages[branch]; o != nil && o.order == m.order && (w.fate(o) == txn.FateOpen || w.fate(o) == txn.FatePosted) {
+			if o := other.messages[branch]; o != nil && o.order == m.order &&
+				(w.messageStatus(o) == txn.BranchOpen || w.messageStatus(o) == txn.BranchInOutbox) {
 				w.Fail("%s was sent before %s, which changed the ledger first", m, o)
 			}
 		}
@@ -136,11 +137,11 @@ func (w *world) auditCall(from *replica, j *job, c *shard.Call) {
 	}
 	switch {
 	case k.last == nil || k.last == m:
-	case w.fate(k.last) == txn.FatePosted:
+	case w.messageStatus(k.last) == txn.BranchInOutbox:
 		w.Fail("%s was sent while %s was not yet delivered", m, k.last)
 	case token <= k.token:
 		w.Fail("%s has the token %s, after %s had %s", m, token, k.last, k.token)
-	case w.fate(k.last) == txn.FateDropped:
+	case w.messageStatus(k.last) == txn.BranchDropped:
 		w.Hit(droppedHead)
 	case k.last.job != j:
 		w.Hit(waitedForKey)
@@ -182,8 +183,9 @@ func (w *world) unfinished() string {
 		return "a client holds a row"
 	}
 	for _, l := range w.logs {
-		if st := l.state; st.Live() > 0 || len(st.Posted()) > 0 || len(st.OrderKeys()) > 0 || st.QueuedAt(broker) > 0 {
-			return fmt.Sprintf("shard %d has open transactions %s, an outbox %s and queues %q", l.index, st.LiveIDs(), st.Posted(), st.OrderKeys())
+		if st := l.state; st.Live() > 0 || len(st.OutboxIDs()) > 0 || len(st.OrderKeys()) > 0 || st.QueuedAt(broker) > 0 {
+			return fmt.Sprintf("shard %d has open transactions %s, an outbox %s and queues %q",
+				l.index, st.LiveIDs(), st.OutboxIDs(), st.OrderKeys())
 		}
 	}
 	if v := w.logs[0].state.Service(declaring); v != nil && (!v.Settled() || len(v.EachInstance()) != 1) {
@@ -213,7 +215,7 @@ func (w *world) auditEnd() {
 			w.Fail("%s aborted without a tombstone, so a restore could commit it", j.id)
 		}
 		for branch := range uint32(len(j.branches) + 1) {
-			if m := j.messages[branch]; m != nil && w.fate(m) == txn.FateDone && !m.received {
+			if m := j.messages[branch]; m != nil && w.messageStatus(m) == txn.BranchDone && !m.received {
 				w.Fail("%s counts as delivered, but the broker never accepted it", m)
 			}
 		}

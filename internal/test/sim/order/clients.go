@@ -64,7 +64,7 @@ func (w *world) newID() txnid.ID {
 	var random [10]byte
 	binary.BigEndian.PutUint64(random[:], w.Uint64())
 	shards := uint32(w.opt.Shards)
-	return txnid.New(w.time().WallMs+1, random).At(w.Uint32N(shards), shards)
+	return txnid.New(w.time().WallMs+1, random).WithHome(w.Uint32N(shards), shards)
 }
 
 func (w *world) newJob() {
@@ -109,7 +109,7 @@ func (w *world) submit(j *job, c *txn.Begin) {
 
 func (j *job) add(service string, a *txn.Action) *txn.BeginBranch {
 	j.branches = append(j.branches,
-		txn.BeginBranch{Service: service, Generation: generation, Isolated: true, Ops: [][]byte{[]byte("1")}, Act: a})
+		txn.BeginBranch{Service: service, Generation: generation, Isolated: true, Ops: [][]byte{[]byte("1")}, Action: a})
 	return &j.branches[len(j.branches)-1]
 }
 
@@ -138,11 +138,11 @@ func (w *world) addMessages(j *job) {
 func (w *world) open(j *job) {
 	open := txn.AppendOpen(nil, &txn.Open{
 		ID: j.id, TimeoutMs: uint32(50 + w.IntN(3000)), IdleMs: 500,
-		Check: &txn.CheckBack{Service: checker, Generation: generation, Action: "check", Payload: []byte("1")},
+		Check: &txn.CheckAction{Service: checker, Generation: generation, Action: "check", Payload: []byte("1")},
 	})
 	step := &txn.Enlist{ID: j.id, Step: 1, Branches: []txn.EnlistBranch{{Service: broker, Generation: generation}}}
 	for _, b := range j.branches {
-		step.Ops = append(step.Ops, txn.EnlistOp{Payload: b.Ops[0], Act: b.Act, After: b.After})
+		step.Ops = append(step.Ops, txn.EnlistOp{Payload: b.Ops[0], Action: b.Action, After: b.After})
 	}
 	if w.Chance(70) {
 		step.Locks, step.Foreign = w.lockRows(j)
@@ -201,15 +201,15 @@ func (w *world) once(id txnid.ID, ev func(shard.Token) shard.Event, done func(*s
 // operate plays an operator, who resolves hazards and drops messages that the broker will never accept.
 func (w *world) operate() {
 	for _, l := range w.logs {
-		for _, id := range l.state.Posted() {
+		for _, id := range l.state.OutboxIDs() {
 			t := l.state.Get(id)
 			if t.MessagesHeld() {
 				w.once(id, func(token shard.Token) shard.Event {
-					return &shard.Resolve{Token: token, ID: id, Note: "checked", Posted: shard.RunPosted}
+					return &shard.Resolve{Token: token, ID: id, Note: "checked", AfterCommit: shard.RunAfterCommit}
 				}, nil)
 			}
 			for i := range t.Branches {
-				if t.Branches[i].Fate == txn.FatePosted && w.byID[id].messages[uint32(i)].rejected && w.Chance(50) {
+				if t.Branches[i].Status == txn.BranchInOutbox && w.byID[id].messages[uint32(i)].rejected && w.Chance(50) {
 					w.once(id, func(token shard.Token) shard.Event {
 						return &shard.Settle{Token: token, ID: id, Branch: uint32(i), Reason: "no such destination"}
 					}, nil)

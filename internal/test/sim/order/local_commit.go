@@ -143,7 +143,7 @@ func (w *world) requestEnd(j *job, commit bool) {
 	}, nil)
 }
 
-func (w *world) serveLocalCheck(j *job) shard.AnswerKind {
+func (w *world) serveLocalCheck(j *job) shard.ResponseKind {
 	if j.local.marked {
 		w.Hit(checkFoundOpen)
 		return shard.Indefinite
@@ -153,12 +153,12 @@ func (w *world) serveLocalCheck(j *job) shard.AnswerKind {
 	case w.fault(15): // the response is lost
 		return shard.Indefinite
 	case j.localCommitted:
-		return shard.SaysCommitted
+		return shard.ReportsCommitted
 	}
-	return shard.SaysRolledBack
+	return shard.ReportsRolledBack
 }
 
-func (w *world) serveBank(j *job, c *shard.Call) (answer shard.AnswerKind) {
+func (w *world) serveBank(j *job, c *shard.Call) (answer shard.ResponseKind) {
 	l := j.local
 	if c.Action == "" {
 		answer, l.debit = l.debit.Told(c.Phase)
@@ -215,7 +215,7 @@ func (w *world) auditLocalEnd(j *job) {
 		w.Fail("%s is %s, its debit %s and its charge %s, but its local commit is %t", j.id, t.Status, l.debit, l.charge, j.localCommitted)
 	}
 	// If the old cluster has undone a charge, the bank refuses the restored cluster's retries. Only that branch may be a hazard.
-	doubted := w.incarnation > 1 && l.charge == sim.Undone && t.Branches[1].Act.Progress == txn.Doubted
+	doubted := w.incarnation > 1 && l.charge == sim.Undone && t.Branches[1].Action.Progress == txn.Doubted
 	unexpected := t.Hazard() && !doubted
 	for i := range t.Branches {
 		unexpected = unexpected || i != 1 && t.Branches[i].Hazard()

@@ -21,7 +21,7 @@ func (w *world) lockRows(j *job) (here []lock.Need, elsewhere []txn.LockPart) {
 		needs = append(needs, lock.Need{Key: ledger + "/" + strconv.Itoa(row), Mode: lock.X})
 	}
 	shards := uint32(w.opt.Shards)
-	for _, part := range txn.SplitLocks(lock.Fold(needs), func(string) uint32 { return shards }, shards) {
+	for _, part := range txn.SplitLocks(lock.Normalize(needs), func(string) uint32 { return shards }, shards) {
 		if part.Shard == j.id.Shard(shards) {
 			here = part.Needs
 		} else {
@@ -45,7 +45,7 @@ func (w *world) submitInOnePhase(j *job) {
 	w.submit(j, begin)
 }
 
-func (w *world) serveLedger(j *job, c *shard.Call) shard.AnswerKind {
+func (w *world) serveLedger(j *job, c *shard.Call) shard.ResponseKind {
 	if !c.OnePhase && c.Phase != shard.PhaseRollback {
 		w.Fail("%s got a %s in two phases", j.id, c.Phase)
 	}
@@ -64,7 +64,7 @@ func (w *world) serveLedger(j *job, c *shard.Call) shard.AnswerKind {
 		return shard.VoteNo
 	case j.localCommitted:
 		w.Hit(revokedTooLate)
-		return shard.SaysCommitted
+		return shard.ReportsCommitted
 	}
 	return shard.Acknowledged
 }

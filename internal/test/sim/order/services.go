@@ -16,19 +16,19 @@ func (w *world) call(from *replica, c *shard.Call) {
 			return
 		}
 		done, delayUs := shard.CallDone{ID: c.ID, Branch: c.Branch, Phase: c.Phase, Attempt: c.Attempt, Term: c.Term}, 100+w.UpTo(5*ms)
-		done.Answer = w.serve(j, c)
-		if done.Answer == shard.Executed {
+		done.Response = w.serve(j, c)
+		if done.Response == shard.Executed {
 			done.Results = [][]byte{nil}
 		}
 		done.StillOpen = c.LocalCheck && j.local.marked
 		if c.Service == broker && (w.brokerDown && w.Chance(50) || w.fault(w.opt.BrokerFailPct)) {
-			done.Answer, done.Results, done.TimedOut, delayUs = shard.Indefinite, nil, true, callTimeoutUs
+			done.Response, done.Results, done.TimedOut, delayUs = shard.Indefinite, nil, true, callTimeoutUs
 		}
 		w.At(delayUs, func() { from.Step(&done) })
 	})
 }
 
-func (w *world) serve(j *job, c *shard.Call) shard.AnswerKind {
+func (w *world) serve(j *job, c *shard.Call) shard.ResponseKind {
 	switch {
 	case c.LocalCheck:
 		return w.serveLocalCheck(j)
@@ -69,7 +69,7 @@ func (w *world) serve(j *job, c *shard.Call) shard.AnswerKind {
 
 // serveDatabase models a database that isolates transactions itself: the coordinator holds no lock for it, and
 // a prepare waits for the transaction that has the row.
-func (w *world) serveDatabase(j *job, phase shard.Phase) shard.AnswerKind {
+func (w *world) serveDatabase(j *job, phase shard.Phase) shard.ResponseKind {
 	holder := w.rows[j.row]
 	switch {
 	case phase != shard.PhasePrepare:

@@ -173,8 +173,8 @@ func (w *world) backUp() {
 func (w *world) restore(snapshots [][]byte) {
 	w.incarnation++
 	w.Line("restore")
-	change := txn.Reincarnation{Cluster: clusterID, Incarnation: w.incarnation, ExpireMs: w.time().WallMs}
-	snapshots, err := txn.Reincarnate(change, snapshots...)
+	change := txn.RestoreOptions{Cluster: clusterID, Incarnation: w.incarnation, ExpireMs: w.time().WallMs}
+	snapshots, err := txn.RestoreSnapshots(change, snapshots...)
 	if err != nil {
 		w.Fail("restore: %v", err)
 	}

@@ -16,7 +16,7 @@ import (
 func (w *world) watchAdvice(seconds int) (lowest int) {
 	for range seconds {
 		time.Sleep(time.Second)
-		if n := w.caller.(*queue.Queue).Queueing(wire.Recent)["cards"]; n > 0 && (lowest == 0 || n < lowest) {
+		if n := w.caller.(*queue.Queue).Queueing(wire.RecentWindow)["cards"]; n > 0 && (lowest == 0 || n < lowest) {
 			lowest = n
 		}
 	}

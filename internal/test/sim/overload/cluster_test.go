@@ -103,7 +103,7 @@ func newCluster(t *testing.T, nodes int, shards uint32) *cluster {
 		if err := n.driver.Start(n); err != nil {
 			t.Fatal(err)
 		}
-		n.driver.AllKnow(txn.Level)
+		n.driver.SetMinMemberLevel(txn.Level)
 	}
 	t.Cleanup(func() {
 		c.world.Close()

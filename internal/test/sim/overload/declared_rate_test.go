@@ -153,7 +153,7 @@ func TestUndosGoAheadOfAFloodOnOtherNodes(t *testing.T) {
 		var ids []string
 		step := wire.Step{Number: 1, Operations: []wire.StepOperation{{Operation: action("cards", "charge"), Now: true}}}
 		for len(ids) < sagas {
-			begun, err := w.world.driver.Begin(t.Context(), wire.Beginning{ID: w.newID()})
+			begun, err := w.world.driver.Begin(t.Context(), wire.BeginRequest{ID: w.newID()})
 			if err != nil { // another node leads this id's shard
 				continue
 			}

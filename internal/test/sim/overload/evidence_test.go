@@ -227,7 +227,7 @@ func TestFloodIsAcceptedWithoutTheRule(t *testing.T) {
 // Some clients are late whatever the queues do. That is no reason to reject others.
 func TestLatenessThatAQueueHasNotCausedIsNoEvidence(t *testing.T) {
 	dawdles := func(ctx context.Context, w *world, n int) (wire.Transaction, error) {
-		begun, err := w.driver.Begin(ctx, wire.Beginning{ID: w.newID(), IdleTimeout: time.Minute})
+		begun, err := w.driver.Begin(ctx, wire.BeginRequest{ID: w.newID(), IdleTimeout: time.Minute})
 		if err != nil {
 			return begun, err
 		}

@@ -169,7 +169,7 @@ func TestStepThatAbortsAFailedJoinIsNotRejected(t *testing.T) {
 		w.register("stock", busyService())
 		w.offer(takesSteps(at("stock", "")), phase{30, 34})
 		time.Sleep(untilOverflow)
-		begun, err := w.driver.Begin(t.Context(), wire.Beginning{Timeout: 10 * time.Second})
+		begun, err := w.driver.Begin(t.Context(), wire.BeginRequest{Timeout: 10 * time.Second})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -48,7 +48,7 @@ func takesSteps(ops operations) client { return takesStepsWithin(10*time.Second,
 
 func takesStepsWithin(timeout time.Duration, ops operations) client {
 	return func(ctx context.Context, w *world, n int) (wire.Transaction, error) {
-		begun, err := w.driver.Begin(ctx, wire.Beginning{ID: w.newID(), Timeout: timeout})
+		begun, err := w.driver.Begin(ctx, wire.BeginRequest{ID: w.newID(), Timeout: timeout})
 		if err != nil {
 			return begun, err
 		}

@@ -19,10 +19,10 @@ type plainQueue struct {
 }
 
 func (q *plainQueue) Call(c *rm.Call, e rm.Endpoint, done func(rm.Result)) {
-	known, _ := q.slots.LoadOrStore([2]any{c.Service, c.Phase.Acts()}, make(chan struct{}, e.MaxInFlight*3/4))
+	known, _ := q.slots.LoadOrStore([2]any{c.Service, c.Phase.IsAction()}, make(chan struct{}, e.MaxInFlight*3/4))
 	slots := known.(chan struct{})
 	q.running.Go(func() {
-		if c.Phase.Works() || c.Phase == rm.Do {
+		if c.Phase.DoesWork() || c.Phase == rm.Do {
 			slots <- struct{}{}
 			defer func() { <-slots }()
 		}
@@ -35,7 +35,7 @@ func (q *plainQueue) Call(c *rm.Call, e rm.Endpoint, done func(rm.Result)) {
 func (q *plainQueue) Update(string, rm.Endpoint)   {}
 func (q *plainQueue) Withdraw(func(*rm.Call) bool) {}
 func (q *plainQueue) WithdrawDo(txnid.ID, uint32)  {}
-func (q *plainQueue) Hurry(txnid.ID, uint32)       {}
+func (q *plainQueue) Prioritize(txnid.ID, uint32)  {}
 
 func (q *plainQueue) Close() {
 	q.w.Close()

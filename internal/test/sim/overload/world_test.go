@@ -214,7 +214,7 @@ func (s *service) accept(c *rm.Call) (time.Duration, bool) {
 		}
 	}
 	cost := s.finish
-	if c.Phase == rm.Do || c.Phase.Works() && len(c.Operations) > 0 {
+	if c.Phase == rm.Do || c.Phase.DoesWork() && len(c.Operations) > 0 {
 		cost = s.work
 	}
 	if s.workers == 0 || cost == 0 {
@@ -227,7 +227,7 @@ func (s *service) accept(c *rm.Call) (time.Duration, bool) {
 		}
 	}
 	took := max(time.Until(s.freeAt[next]), 0) + cost
-	if s.sheds && c.Phase.Works() && took > 2*cost {
+	if s.sheds && c.Phase.DoesWork() && took > 2*cost {
 		return 0, false
 	}
 	s.freeAt[next] = time.Now().Add(took)
@@ -242,8 +242,8 @@ func (s *service) received(id string) []rm.Phase {
 	return s.calls[parsed]
 }
 
-// Ask implements queue.Transport.
-func (w *world) Ask(a *queue.Attempt, c *rm.Call, _ *rm.Endpoint) (rm.Result, bool) {
+// Send implements queue.Transport.
+func (w *world) Send(a *queue.Attempt, c *rm.Call, _ *rm.Endpoint) (rm.Result, bool) {
 	ctx, cancel := a.Context(context.Background())
 	defer cancel()
 	return respond(w, c, ctx.Done()), true

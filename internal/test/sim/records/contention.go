@@ -58,7 +58,7 @@ func (g *Generator) advance(t *txn.Txn) []byte {
 	requested := slices.IndexFunc(t.Foreign, func(f txn.Foreign) bool { return !f.Granted })
 	switch {
 	case t.Status.Decided():
-		return txn.AppendAck(nil, txn.Ack{ID: t.ID, Branch: finishing(t), Fate: txn.FateDone})
+		return txn.AppendAck(nil, txn.Ack{ID: t.ID, Branch: finishing(t), Status: txn.BranchDone})
 	case t.Status == txn.Preparing && g.chance(50):
 		return g.commit(t)
 	case requested >= 0:
@@ -72,7 +72,7 @@ func (g *Generator) advance(t *txn.Txn) []byte {
 	c := &txn.Enlist{ID: t.ID, Step: uint32(len(t.Steps) + 1), Locks: g.needs(), Foreign: g.foreignParts()}
 	if t.CheckBranch() < 0 && g.chance(g.sagaPct) {
 		c.Branches = []txn.EnlistBranch{g.service(pick(g, "a", "c"))}
-		c.Ops = []txn.EnlistOp{{Payload: payload, Act: &txn.Action{Name: "charge", Kind: txn.Undoable, Now: true}}}
+		c.Ops = []txn.EnlistOp{{Payload: payload, Action: &txn.Action{Name: "charge", Kind: txn.Undoable, Now: true}}}
 	}
 	return txn.AppendEnlist(nil, c)
 }
@@ -94,5 +94,5 @@ func (g *Generator) advanceClaim() []byte {
 
 // finishing returns the first branch of a decided, open transaction that owes its acknowledgment.
 func finishing(t *txn.Txn) uint32 {
-	return uint32(slices.IndexFunc(t.Branches, func(b txn.Branch) bool { return b.Fate == txn.FateFinishing }))
+	return uint32(slices.IndexFunc(t.Branches, func(b txn.Branch) bool { return b.Status == txn.BranchFinishing }))
 }

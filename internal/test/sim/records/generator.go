@@ -120,8 +120,8 @@ func (g *Generator) sometimesIn(wrapper, command []byte) []byte {
 	return command
 }
 
-func (g *Generator) audited(deed txn.Deed, subject string, command []byte) []byte {
-	return g.sometimesIn(txn.AppendAudited(nil, &txn.Audit{Deed: deed, Subject: subject, By: "ops"}), command)
+func (g *Generator) audited(action txn.AuditAction, subject string, command []byte) []byte {
+	return g.sometimesIn(txn.AppendAudited(nil, &txn.Audit{Action: action, Subject: subject, By: "ops"}), command)
 }
 
 func (g *Generator) boot() []byte {
@@ -147,7 +147,7 @@ func rarely[T any](g *Generator, value T) (zero T) {
 
 func (g *Generator) newID(atMs uint64) txnid.ID {
 	n := len(g.ids)
-	id := txnid.New(atMs, [10]byte{8: byte(n >> 8), 9: byte(n)}).At(g.shard, g.shards)
+	id := txnid.New(atMs, [10]byte{8: byte(n >> 8), 9: byte(n)}).WithHome(g.shard, g.shards)
 	g.ids = append(g.ids, id)
 	return id
 }
@@ -184,7 +184,7 @@ func (g *Generator) otherShard() uint32 {
 
 // stranger returns an id of the next shard, which that shard's generator never uses.
 func (g *Generator) stranger(n uint8) txnid.ID {
-	return txnid.New(sim.StartMs, [10]byte{3: 1, 9: n}).At((g.shard+1)%g.shards, g.shards)
+	return txnid.New(sim.StartMs, [10]byte{3: 1, 9: n}).WithHome((g.shard+1)%g.shards, g.shards)
 }
 
 func (g *Generator) needs() []lock.Need {
@@ -192,7 +192,7 @@ func (g *Generator) needs() []lock.Need {
 	for range pick(g, 1, 1, 1, 2, 2) {
 		list = append(list, lock.Need{Key: pick(g, g.keys...), Mode: pick(g, g.modes...)})
 	}
-	return lock.Fold(list)
+	return lock.Normalize(list)
 }
 
 // foreignParts sometimes returns locks of another shard. Some have a key that is too long for the home to record.
@@ -202,7 +202,7 @@ func (g *Generator) foreignParts() []txn.LockPart {
 	}
 	needs := g.needs()
 	if g.chance(15) {
-		needs = lock.Fold(append(needs, lock.Need{Key: "c/" + strings.Repeat("k", txn.MaxKeyBytes), Mode: lock.X}))
+		needs = lock.Normalize(append(needs, lock.Need{Key: "c/" + strings.Repeat("k", txn.MaxKeyBytes), Mode: lock.X}))
 	}
 	return []txn.LockPart{{Shard: g.otherShard(), Needs: needs}}
 }
@@ -214,7 +214,7 @@ func (g *Generator) service(name string) txn.EnlistBranch {
 	}
 	const tried = 8
 	b := txn.EnlistBranch{Service: name, Generation: 1}
-	for b.Generation < tried && g.State.Admits(name, b.Generation) != "" {
+	for b.Generation < tried && g.State.BranchRejection(name, b.Generation) != "" {
 		b.Generation++
 	}
 	return b

@@ -14,7 +14,7 @@ func (g *Generator) registry() []byte {
 	}
 	switch g.intN(14) {
 	case 0:
-		return g.audited(txn.DeedDelete, name, txn.AppendDrainService(nil, name))
+		return g.audited(txn.AuditDelete, name, txn.AppendDrainService(nil, name))
 	case 1:
 		return txn.AppendRemoveService(nil, name)
 	case 2:
@@ -31,7 +31,7 @@ func (g *Generator) registry() []byte {
 	case 6:
 		return txn.AppendResolveLost(nil, name, uint64(g.intN(3)))
 	}
-	return g.audited(txn.DeedRegister, name, txn.AppendPutService(nil, g.registration(name)))
+	return g.audited(txn.AuditRegister, name, txn.AppendPutService(nil, g.registration(name)))
 }
 
 // registration sets each optional field rarely, because the newest field that is set determines the kind of the record.
@@ -60,7 +60,7 @@ func (g *Generator) membership() []byte {
 	case what <= 1:
 		return txn.AppendVerify(nil)
 	case what == 2:
-		return txn.AppendAudit(nil, &txn.Audit{Deed: txn.DeedTransfer, Subject: "shard", Detail: member()})
+		return txn.AppendAudit(nil, &txn.Audit{Action: txn.AuditTransfer, Subject: "shard", Detail: member()})
 	case what == 3 || g.shard > 0:
 		return pick(g, g.boot(), lead(), txn.AppendLevel(nil, g.State.Level()), txn.AppendEndPause(nil))
 	case what == 4:
@@ -72,7 +72,7 @@ func (g *Generator) membership() []byte {
 		}
 		return txn.AppendPlace(nil, c)
 	case what == 6:
-		return g.audited(txn.DeedReplicas, "", txn.AppendReplicas(nil, g.uint32N(txn.MaxVoters+2)))
+		return g.audited(txn.AuditReplicas, "", txn.AppendReplicas(nil, g.uint32N(txn.MaxVoters+2)))
 	}
 	level := pick(g, txn.Level, g.uint32N(txn.Level+2))
 	return txn.AppendPutMember(nil, &txn.Member{ID: member(), Name: "n", Level: level, Draining: g.chance(50), Zone: rarely(g, "z")})

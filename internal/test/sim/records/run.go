@@ -64,9 +64,9 @@ func (w *world) phase() {
 }
 
 func (w *world) restore() {
-	change := txn.Reincarnation{Cluster: cluster, Incarnation: 2, Pause: w.Chance(70)}
+	change := txn.RestoreOptions{Cluster: cluster, Incarnation: 2, Pause: w.Chance(70)}
 	w.Line("restore, paused: %t", change.Pause)
-	snapshots, err := txn.Reincarnate(change, sim.Snapshot(w.logs[0].State), sim.Snapshot(w.logs[1].State))
+	snapshots, err := txn.RestoreSnapshots(change, sim.Snapshot(w.logs[0].State), sim.Snapshot(w.logs[1].State))
 	if err != nil {
 		w.Fail("restore: %v", err)
 	}
@@ -95,7 +95,7 @@ func (w *world) commit(g *Generator, entry []byte) {
 			w.Hit(SagaWounded)
 		case e.Kind == txn.EffectDeadlock:
 			w.Hit(Deadlocked)
-		case e.Kind == txn.EffectGiveWay:
+		case e.Kind == txn.EffectYieldRequested:
 			w.Hit(ClaimWounded)
 		case e.Kind == txn.EffectStepGranted && g.State.Paused():
 			w.Hit(GrantedPaused)

@@ -25,9 +25,9 @@ func (g *Generator) begin(id txnid.ID) []byte {
 	}
 	for i, name := range g.someServices() {
 		b := beginBranch(g.staleService(name), g.anyAction(false))
-		if b.Act == nil {
+		if b.Action == nil {
 			b.Commuting = rarely(g, []uint32{0})
-		} else if i > 0 && !b.Act.InOrder {
+		} else if i > 0 && !b.Action.InOrder {
 			b.After = rarely(g, []uint32{0})
 		}
 		c.Branches = append(c.Branches, b)
@@ -40,12 +40,12 @@ func (g *Generator) begin(id txnid.ID) []byte {
 		}
 		c.Branches = append(c.Branches, beginBranch(g.service("c"), &txn.Action{Name: "check", Kind: txn.Check}))
 	}
-	c.OnePhase = (len(c.Branches) == 1 || c.Branches[1].Act != nil) && g.chance(50)
+	c.OnePhase = (len(c.Branches) == 1 || c.Branches[1].Action != nil) && g.chance(50)
 	return txn.AppendBegin(nil, c)
 }
 
 func beginBranch(at txn.EnlistBranch, action *txn.Action) txn.BeginBranch {
-	return txn.BeginBranch{Service: at.Service, Generation: at.Generation, Version: at.Version, Ops: [][]byte{payload}, Act: action}
+	return txn.BeginBranch{Service: at.Service, Generation: at.Generation, Version: at.Version, Ops: [][]byte{payload}, Action: action}
 }
 
 func (g *Generator) someServices() []string {
@@ -65,7 +65,7 @@ func (g *Generator) anyAction(now bool) *txn.Action {
 }
 
 func (g *Generator) open(id txnid.ID) []byte {
-	check := &txn.CheckBack{Service: "a", Generation: g.service("a").Generation, Action: "check", Payload: payload}
+	check := &txn.CheckAction{Service: "a", Generation: g.service("a").Generation, Action: "check", Payload: payload}
 	return txn.AppendOpen(nil, &txn.Open{
 		ID: id, TimeoutMs: timeoutMs, IdleMs: timeoutMs, RetryOf: rarely(g, pick(g, g.ids...)), Check: rarely(g, check),
 	})
@@ -83,8 +83,8 @@ func (g *Generator) step() []byte {
 	}
 	for i, name := range g.someServices() {
 		b, op := g.staleService(name), txn.EnlistOp{Branch: uint32(i), Now: g.chance(50), Payload: payload}
-		op.Act = g.anyAction(op.Now)
-		if op.Act == nil && !op.Now {
+		op.Action = g.anyAction(op.Now)
+		if op.Action == nil && !op.Now {
 			b.Own = g.chance(20)
 			op.Commutes = !b.Own && g.chance(20)
 		}
@@ -134,7 +134,7 @@ func (g *Generator) abort(id txnid.ID) []byte {
 		Refused: g.chance(30), Code: rarely(g, "sold_out"), Position: rarely[refusal.Position](g, 1),
 	}
 	if c.Reason == reason.ClientRollback {
-		return g.audited(txn.DeedRollback, id.String(), txn.AppendAbort(nil, c))
+		return g.audited(txn.AuditRollback, id.String(), txn.AppendAbort(nil, c))
 	}
 	c.Retryable = c.Reason == reason.VotedNo && g.chance(50)
 	return txn.AppendAbort(nil, c)
@@ -146,17 +146,17 @@ func (g *Generator) ending() []byte {
 	case g.chance(20):
 		return txn.AppendForget(nil, txn.Forget{Count: g.uint32N(4), EndedBeforeMs: pick(g, 0, 0, g.NowMs-5_000), Sagas: rarely[uint32](g, 1)})
 	case g.chance(15):
-		resolve := pick(g, txn.AppendResolve(nil, t.ID, "note"), txn.AppendResolvePosted(nil, t.ID, "note", g.chance(50)))
-		return g.audited(txn.DeedResolve, t.ID.String(), resolve)
+		resolve := pick(g, txn.AppendResolve(nil, t.ID, "note"), txn.AppendResolveMessages(nil, t.ID, "note", g.chance(50)))
+		return g.audited(txn.AuditResolve, t.ID.String(), resolve)
 	case g.chance(20):
 		c := txn.SettleCmd{ID: t.ID, Branch: g.anyBranch(t), Committed: g.chance(50), Reason: "r"}
-		return g.audited(txn.DeedSettle, t.ID.String(), txn.AppendSettle(nil, c))
+		return g.audited(txn.AuditSettle, t.ID.String(), txn.AppendSettle(nil, c))
 	case t.MayBeMarked() && g.State.Level() < txn.LevelEarlyAcks:
 		return nil // no leader writes this ACK, and the released rules rely on that
 	default:
-		unusual := pick(g, txn.FateHazardUnknown, txn.FateHazardCommitted, txn.FateHazardRolledBack,
-			txn.FateNeverContacted, txn.FateOpen, txn.FateReadOnly)
-		return txn.AppendAck(nil, txn.Ack{ID: t.ID, Branch: g.anyBranch(t), Fate: pick(g, txn.FateDone, unusual)})
+		unusual := pick(g, txn.BranchHazardUnknown, txn.BranchHazardCommitted, txn.BranchHazardRolledBack,
+			txn.BranchNeverContacted, txn.BranchOpen, txn.BranchReadOnly)
+		return txn.AppendAck(nil, txn.Ack{ID: t.ID, Branch: g.anyBranch(t), Status: pick(g, txn.BranchDone, unusual)})
 	}
 }
 

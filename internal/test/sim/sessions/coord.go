@@ -245,7 +245,7 @@ func (c *coord) call(call *shard.Call) {
 	w := c.w
 	w.part(call.Service).sent(call)
 	stops := c.Stops()
-	w.Call(call, Way{w.opt.LosePct, w.opt.DoublePct, w.opt.LosePct, 800_000}, func(do func()) {
+	w.Call(call, NetworkFaults{w.opt.LosePct, w.opt.DoublePct, w.opt.LosePct, 800_000}, func(do func()) {
 		if c.Stops() == stops {
 			do()
 		}

@@ -2,8 +2,8 @@ package sessions
 
 import "github.com/assent-tx/assent/internal/core/shard"
 
-// Way describes the faults of the network between a coordinator and the participants.
-type Way struct {
+// NetworkFaults describes the faults of the network between a coordinator and the participants.
+type NetworkFaults struct {
 	LosePct, DoublePct, LatePct int
 	LateUs                      int64
 }
@@ -27,7 +27,7 @@ func (w *World) Copies(losePct, doublePct int) int {
 //
 // answer is called at most once, and always through in, which runs a function in the caller's process or
 // drops it. served, if not nil, observes every response as the participant produces it.
-func (w *World) Call(call *shard.Call, way Way, in func(do func()), served, answer func(*shard.CallDone)) {
+func (w *World) Call(call *shard.Call, faults NetworkFaults, in func(do func()), served, answer func(*shard.CallDone)) {
 	answered := false
 	done := func(d *shard.CallDone) {
 		in(func() {
@@ -37,7 +37,7 @@ func (w *World) Call(call *shard.Call, way Way, in func(do func()), served, answ
 			}
 		})
 	}
-	copies := w.Copies(way.LosePct, way.DoublePct)
+	copies := w.Copies(faults.LosePct, faults.DoublePct)
 	if copies == 0 && w.IntN(2) == 0 {
 		w.At(w.UpTo(3_000), func() {
 			d := doneOf(call)
@@ -47,15 +47,15 @@ func (w *World) Call(call *shard.Call, way Way, in func(do func()), served, answ
 	}
 	for range copies {
 		delay := w.UpTo(3_000)
-		if w.Chance(way.LatePct) {
-			delay = w.UpTo(way.LateUs)
+		if w.Chance(faults.LatePct) {
+			delay = w.UpTo(faults.LateUs)
 		}
 		w.At(delay, func() {
 			d := w.part(call.Service).serve(call)
 			if served != nil {
 				served(d)
 			}
-			if !w.Chance(way.LosePct) {
+			if !w.Chance(faults.LosePct) {
 				w.At(w.UpTo(3_000), func() { done(d) })
 			}
 		})
@@ -69,5 +69,5 @@ func (w *World) Call(call *shard.Call, way Way, in func(do func()), served, answ
 
 // doneOf returns a CallDone for c with an Indefinite response.
 func doneOf(c *shard.Call) *shard.CallDone {
-	return &shard.CallDone{ID: c.ID, Branch: c.Branch, Phase: c.Phase, Attempt: c.Attempt, Term: c.Term, Answer: shard.Indefinite}
+	return &shard.CallDone{ID: c.ID, Branch: c.Branch, Phase: c.Phase, Attempt: c.Attempt, Term: c.Term, Response: shard.Indefinite}
 }

@@ -13,7 +13,7 @@ import (
 // owing randomly schedules the settlement of the outstanding branches of a decided or revoked transaction.
 func (w *World) owing(t *txn.Txn) {
 	for i := range t.Branches {
-		if (t.Branches[i].Fate == txn.FateFinishing || t.Revoked != nil) && w.Chance(w.opt.SettlePct) {
+		if (t.Branches[i].Status == txn.BranchFinishing || t.Revoked != nil) && w.Chance(w.opt.SettlePct) {
 			call := shard.Call{Phase: shard.PhaseRollback, ID: t.ID, Branch: uint32(i), Service: t.Branches[i].Service, OnePhase: t.OnePhase}
 			if t.Abort == nil && t.Revoked == nil {
 				call.Phase = shard.PhaseCommit
@@ -27,10 +27,10 @@ func (w *World) settle(call *shard.Call) {
 	p := w.part(call.Service)
 	call.Term = p.terms[call.ID]
 	found := p.serve(call)
-	if found.Answer == shard.Indefinite {
+	if found.Response == shard.Indefinite {
 		return
 	}
-	committed := (call.Phase == shard.PhaseCommit) == (found.Answer == shard.Acknowledged)
+	committed := (call.Phase == shard.PhaseCommit) == (found.Response == shard.Acknowledged)
 	w.cluster.Ask(call.ID, func(t shard.Token) shard.Event {
 		return &shard.Settle{Token: t, ID: call.ID, Branch: call.Branch, Committed: committed, Reason: "looked at", Force: w.IntN(4) > 0}
 	}, func(r *shard.Reply) {

@@ -25,8 +25,8 @@ func leadingOwn(where []int) int {
 // coordinator is not told, and may have aborted the transaction by then.
 func (u *user) doOwnWork(v *shard.View) {
 	w, p := u.w, u.w.parts[u.where[0]]
-	if len(v.OwnPermits) != 1 {
-		w.Fail("own step of %s has permits %v, want exactly one", u.id, v.OwnPermits)
+	if len(v.BranchTickets) != 1 {
+		w.Fail("own step of %s has permits %v, want exactly one", u.id, v.BranchTickets)
 	}
 	w.At(w.UpTo(20_000), func() {
 		switch {
@@ -40,7 +40,7 @@ func (u *user) doOwnWork(v *shard.View) {
 		}
 		b := &branch{}
 		for i := range u.own {
-			u.results[i] = p.run(&shard.Call{ID: u.id, Token: v.OwnPermits[0].Token}, b, u.payload(i))
+			u.results[i] = p.run(&shard.Call{ID: u.id, Token: v.BranchTickets[0].Token}, b, u.payload(i))
 		}
 		for _, i := range b.items {
 			p.items[i.key] = append(p.items[i.key], item{i.value, u.id, true})

@@ -117,12 +117,12 @@ func (p *part) serve(c *shard.Call) *shard.CallDone {
 	if p.w.Chance(p.w.opt.RestartPct) {
 		p.open = map[txnid.ID]*branch{}
 		p.lives++
-		d.Answer, d.Reason = shard.Indefinite, "restarts"
+		d.Response, d.Reason = shard.Indefinite, "restarts"
 		return d
 	}
 	if c.Term < p.terms[c.ID] {
 		p.w.Hit(OldTerm)
-		d.Answer, d.Reason = shard.Indefinite, OlderTerm
+		d.Response, d.Reason = shard.Indefinite, OlderTerm
 		return d
 	}
 	p.terms[c.ID] = c.Term
@@ -132,14 +132,14 @@ func (p *part) serve(c *shard.Call) *shard.CallDone {
 		return d
 	}
 	answer, next := row.Told(c.Phase)
-	d.Answer = answer
+	d.Response = answer
 	if sim.Contradicts(c, answer) {
 		p.w.Fail("%s of %s at %s, where it is %s", c.Phase, c.ID, p.name, row)
 	}
 	switch {
 	case answer == shard.Indefinite:
 		p.prepare(c, d)
-	case answer == shard.SaysCommitted:
+	case answer == shard.ReportsCommitted:
 		p.w.Hit(TooLate)
 	case answer == shard.VoteNo:
 		d.Reason = "ended"
@@ -177,10 +177,10 @@ func (p *part) execute(c *shard.Call, row sim.Outcome, d *shard.CallDone) {
 	first, last := int(c.First), int(c.First)+len(c.Operations)
 	switch {
 	case row != sim.Nothing:
-		d.Answer, d.Reason = shard.Refused, "ended"
+		d.Response, d.Reason = shard.Refused, "ended"
 		return
 	case b == nil && (first > 0 || c.Opened) || b != nil && c.Execution != "" && c.Execution != b.name || first > n:
-		d.Answer = shard.Lost
+		d.Response = shard.Lost
 		p.rows[c.ID] = sim.Refused // a lost execution ends the branch
 		delete(p.open, c.ID)
 		return
@@ -188,7 +188,7 @@ func (p *part) execute(c *shard.Call, row sim.Outcome, d *shard.CallDone) {
 		if b.digests[last-1] != c.Digest {
 			p.w.Fail("%s received a retry of %s with different operations", p.name, c.ID)
 		}
-		d.Answer, d.Results, d.Execution = shard.Executed, b.results[first:last], b.name
+		d.Response, d.Results, d.Execution = shard.Executed, b.results[first:last], b.name
 		return
 	case first < n:
 		p.w.Fail("%s received operations %d to %d of %s, but has already executed %d", p.name, first, last, c.ID, n)
@@ -209,7 +209,7 @@ func (p *part) execute(c *shard.Call, row sim.Outcome, d *shard.CallDone) {
 	if b.digests[len(b.digests)-1] != c.Digest {
 		p.w.Fail("%s received a digest that does not match the operations of %s", p.name, c.ID)
 	}
-	d.Answer, d.Results, d.Execution = shard.Executed, b.results[first:last], b.name
+	d.Response, d.Results, d.Execution = shard.Executed, b.results[first:last], b.name
 }
 
 func chain(before [32]byte, n int, op []byte) [32]byte {
@@ -250,7 +250,7 @@ func (p *part) run(c *shard.Call, b *branch, op []byte) []byte {
 func (p *part) prepare(c *shard.Call, d *shard.CallDone) {
 	if c.Own { // the client has not prepared it, and now never will
 		p.w.Hit(OwnMissing)
-		d.Answer, d.Reason, p.rows[c.ID] = shard.VoteNo, "not prepared", sim.Refused
+		d.Response, d.Reason, p.rows[c.ID] = shard.VoteNo, "not prepared", sim.Refused
 		return
 	}
 	b := p.open[c.ID]
@@ -258,13 +258,13 @@ func (p *part) prepare(c *shard.Call, d *shard.CallDone) {
 		b = &branch{}
 	}
 	if len(b.executed) != int(c.Executed) || c.Execution != "" && c.Execution != b.name {
-		d.Answer = shard.Lost
+		d.Response = shard.Lost
 		p.rows[c.ID] = sim.Refused
 		delete(p.open, c.ID)
 		return
 	}
 	if p.w.Chance(p.w.opt.NoPct) {
-		d.Answer, d.Reason = shard.VoteNo, "does not want to"
+		d.Response, d.Reason = shard.VoteNo, "does not want to"
 		p.rows[c.ID] = sim.Refused
 		delete(p.open, c.ID)
 		return
@@ -276,11 +276,11 @@ func (p *part) prepare(c *shard.Call, d *shard.CallDone) {
 		p.items[i.key] = append(p.items[i.key], item{i.value, c.ID, !c.OnePhase})
 	}
 	delete(p.open, c.ID)
-	d.Answer = shard.VoteYes
+	d.Response = shard.VoteYes
 	if len(b.items) == 0 && p.w.IntN(3) > 0 {
-		d.Answer = shard.VoteReadOnly
+		d.Response = shard.VoteReadOnly
 	}
-	p.rows[c.ID] = sim.Voted(d.Answer, c.OnePhase)
+	p.rows[c.ID] = sim.Voted(d.Response, c.OnePhase)
 	switch p.rows[c.ID] { //nolint:exhaustive // a refusal has returned above
 	case sim.ReadOnly:
 		p.w.Hit(ReadOnly)

@@ -61,7 +61,7 @@ func (g *registrar) found() {
 // effect at any later time.
 func (g *registrar) ask(ev func(shard.Token) shard.Event, done func(*shard.Reply)) {
 	again := func() { g.w.At(1_000+g.w.UpTo(100_000), func() { g.ask(ev, done) }) }
-	g.w.cluster.Ask(txnid.ID{}.At(0, uint32(g.w.opt.Shards)), ev, func(r *shard.Reply) {
+	g.w.cluster.Ask(txnid.ID{}.WithHome(0, uint32(g.w.opt.Shards)), ev, func(r *shard.Reply) {
 		if r == nil {
 			again()
 			return
@@ -136,7 +136,7 @@ func (g *registrar) settle() {
 // split divides a transaction's locks between its home and other shards, using the given registrations.
 func (w *World) split(id txnid.ID, needs []lock.Need, by map[string]registration) (here []lock.Need, elsewhere []txn.LockPart) {
 	shards := uint32(w.opt.Shards)
-	for _, p := range txn.SplitLocks(lock.Fold(needs), func(service string) uint32 { return by[service].partitions }, shards) {
+	for _, p := range txn.SplitLocks(lock.Normalize(needs), func(service string) uint32 { return by[service].partitions }, shards) {
 		if p.Shard == id.Shard(shards) {
 			here = p.Needs
 		} else {

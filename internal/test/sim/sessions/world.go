@@ -330,7 +330,7 @@ func (w *World) Durable(effects []txn.Effect) {
 			w.Hit(Deadlocked)
 		case txn.EffectStepRepeated:
 			w.Hit(Repeated)
-		case txn.EffectAskAgain:
+		case txn.EffectRequestAgain:
 			w.Hit(Yielded)
 		case txn.EffectBegan:
 			if e.Txn.AgeMs != e.Txn.BeganMs {
@@ -343,7 +343,7 @@ func (w *World) Durable(effects []txn.Effect) {
 			w.Mix(e.Txn.DecidedMs)
 			w.owing(e.Txn)
 			if e.Txn.Abort == nil {
-				if !e.Txn.OnePhase || e.Txn.Branches[0].Fate == txn.FateReadOnly { // otherwise the participant has already decided
+				if !e.Txn.OnePhase || e.Txn.Branches[0].Status == txn.BranchReadOnly { // otherwise the participant has already decided
 					w.decides(e.Txn.ID)
 				}
 				break

@@ -57,7 +57,7 @@ type record struct {
 
 type branchBook struct {
 	cmdBranch
-	vote    shard.AnswerKind // the participant's first definite vote
+	vote    shard.ResponseKind // the participant's first definite vote
 	execs   int
 	effects int
 	listed  bool // the COMMIT lists the branch as a yes vote
@@ -235,7 +235,7 @@ func (a *auditor) called(c *shard.Call) {
 }
 
 // answered records a participant's response that reaches the leader.
-func (a *auditor) answered(c *shard.Call, k shard.AnswerKind) {
+func (a *auditor) answered(c *shard.Call, k shard.ResponseKind) {
 	if c.Phase != shard.PhasePrepare && k == shard.Acknowledged {
 		a.rec(c.ID).branches[c.Branch].ackSeen = true
 	}

@@ -262,17 +262,17 @@ func (a *auditor) acks(c *command, afterForget bool) {
 	}
 	b := &r.branches[c.branch]
 	if b.settled {
-		fate := txn.Fate(c.fate)
+		status := txn.BranchStatus(c.status)
 		forgotten := r.forgotten || afterForget && a.h.log.oracle.Get(r.id) == nil
-		a.answersLate(r, b, fate == txn.FateHazardCommitted || fate == txn.FateDone && r.decision == sim.Commit, forgotten)
+		a.answersLate(r, b, status == txn.BranchHazardCommitted || status == txn.BranchDone && r.decision == sim.Commit, forgotten)
 		return
 	}
 	if b.acked {
 		return
 	}
 	b.acked = true
-	switch txn.Fate(c.fate) {
-	case txn.FateDone:
+	switch txn.BranchStatus(c.status) {
+	case txn.BranchDone:
 		switch p := a.w.part(b.service); {
 		case b.defect:
 		case r.decision == sim.Commit && b.effects != 1:
@@ -281,14 +281,14 @@ func (a *auditor) acks(c *command, afterForget bool) {
 			a.w.Fail("rollback of %s acknowledged at %s, which still has it", short(r.id), b.service)
 		}
 		return
-	case txn.FateHazardUnknown:
+	case txn.BranchHazardUnknown:
 		a.w.Hit(HazardUnknown)
-	case txn.FateHazardCommitted:
+	case txn.BranchHazardCommitted:
 		a.w.Hit(HazardCommitted)
-	case txn.FateHazardRolledBack:
+	case txn.BranchHazardRolledBack:
 		a.w.Hit(HazardRolledBack)
 	default:
-		a.w.Fail("acknowledgement of %s with fate %d", short(r.id), c.fate)
+		a.w.Fail("acknowledgement of %s with fate %d", short(r.id), c.status)
 	}
 	if !b.defect {
 		a.w.Fail("hazard recorded for %s at %s, which follows the protocol", short(r.id), b.service)
@@ -336,7 +336,7 @@ func (a *auditor) agree(r *record, t *txn.Txn, forgot bool) {
 			a.w.Fail("%s is forgotten before every branch has acknowledged", short(r.id))
 		case r.marked() && !r.resolved:
 			a.w.Fail("the hazard of %s is forgotten unresolved", short(r.id))
-		case !a.h.log.oracle.Past(r.id):
+		case !a.h.log.oracle.TimestampExpired(r.id):
 			a.w.Fail("%s is forgotten above the watermark: it could begin again", short(r.id))
 		}
 		r.forgotten, r.ended = true, true

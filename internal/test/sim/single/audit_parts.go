@@ -9,7 +9,7 @@ import (
 // This file audits the work done by participants.
 
 // executed checks and records that a participant is executing a branch's operations.
-func (a *auditor) executed(p *participant, c *shard.Call, vote shard.AnswerKind) {
+func (a *auditor) executed(p *participant, c *shard.Call, vote shard.ResponseKind) {
 	r := a.rec(c.ID)
 	b := r.branch(p.name)
 	if b == nil {
@@ -171,7 +171,7 @@ func (a *auditor) finalBooks() {
 				}
 			}
 			if t != nil && t.Branches[i].Hazard() != b.hazard {
-				a.w.Fail("%s at %s: hazard %v in the log, fate %s", short(r.id), b.service, b.hazard, t.Branches[i].Fate)
+				a.w.Fail("%s at %s: hazard %v in the log, fate %s", short(r.id), b.service, b.hazard, t.Branches[i].Status)
 			}
 		}
 	}

@@ -50,7 +50,7 @@ func begin(id txnid.ID, keys ...string) []byte {
 
 // end returns the commands that abort a transaction and release its keys.
 func end(id txnid.ID) []byte {
-	return txn.AppendAck(txn.AppendAbort(nil, txn.AbortCmd{ID: id, Reason: reason.Timeout}), txn.Ack{ID: id, Fate: txn.FateDone})
+	return txn.AppendAck(txn.AppendAbort(nil, txn.AbortCmd{ID: id, Reason: reason.Timeout}), txn.Ack{ID: id, Status: txn.BranchDone})
 }
 
 // In one entry, the waiter gets key a and then key c. An older transaction needs c and wounds it, so a passes to a newcomer.

@@ -126,7 +126,7 @@ func (a *auditor) refused(q *request, err *reason.Error) {
 		if kept {
 			w.Fail("reported %s as expired, but its record is retained", short(q.id))
 		}
-		if !a.h.log.oracle.Past(q.id) {
+		if !a.h.log.oracle.TimestampExpired(q.id) {
 			w.Fail("reported %s as expired, but it is above the watermark", short(q.id))
 		}
 	case reason.IDConflict:

@@ -337,7 +337,7 @@ func (c *clients) begin(h *home, id txnid.ID, b *body) *txn.Begin {
 		}
 	}
 	v.OnePhase = len(v.Branches) == 1 && only.Capabilities&txn.OnePhase != 0
-	v.Locks = lock.Fold(needs)
+	v.Locks = lock.Normalize(needs)
 	return v
 }
 

@@ -23,7 +23,7 @@ type command struct {
 	reason    string
 	refused   bool
 	branch    uint64
-	fate      byte
+	status    byte
 	committed bool
 	count     uint64
 }
@@ -155,7 +155,7 @@ func (c *cursor) command() (v command) {
 		c.text()
 		v.refused = c.byte() == 1
 	case cmdAck:
-		v.id, v.branch, v.fate = c.id(), c.uint(), c.byte()
+		v.id, v.branch, v.status = c.id(), c.uint(), c.byte()
 	case cmdForget:
 		v.count = c.uint()
 		c.uint()

@@ -247,11 +247,11 @@ func (h *home) flip() {
 		}
 	}
 	h.leads = false
-	if h.w.Chance(30) { // skip the Follow: the log reports only the latest leadership
+	if h.w.Chance(30) { // skip the StepDown: the log reports only the latest leadership
 		again()
 		return
 	}
-	h.step(&shard.Follow{})
+	h.step(&shard.StepDown{})
 	h.w.At(h.w.Around(200_000), again)
 }
 
@@ -270,7 +270,7 @@ func (h *home) failProposals() {
 		}
 		h.audit.leaderLost()
 		h.leads = false
-		h.step(&shard.Follow{})
+		h.step(&shard.StepDown{})
 		h.w.At(h.w.UpTo(100_000), func() {
 			if h.life == life && h.term == term && !h.leads {
 				h.w.Hit(SameTermAgain)
@@ -333,7 +333,7 @@ type outgoing struct {
 }
 
 // done delivers the first response to the call and ignores later ones.
-func (o *outgoing) done(answer shard.AnswerKind, why string) {
+func (o *outgoing) done(answer shard.ResponseKind, why string) {
 	h, c := o.h, &o.call
 	if o.answered || h.life != o.life || h.sh == nil {
 		if answer == shard.VoteYes {
@@ -350,7 +350,7 @@ func (o *outgoing) done(answer shard.AnswerKind, why string) {
 		Phase:       c.Phase,
 		Attempt:     c.Attempt,
 		Term:        c.Term,
-		Answer:      answer,
+		Response:    answer,
 		Reason:      why,
 		Undelivered: why == noConnection,
 	}

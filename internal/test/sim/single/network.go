@@ -24,7 +24,7 @@ func (w *world) send(o *outgoing) {
 }
 
 // respond delivers a response to the caller, over the same unreliable network.
-func (w *world) respond(o *outgoing, answer shard.AnswerKind, why string) {
+func (w *world) respond(o *outgoing, answer shard.ResponseKind, why string) {
 	copies := w.copies()
 	if copies == 0 && o.call.OnePhase && answer == shard.VoteYes {
 		w.Hit(OnePhaseAnswerLost)

@@ -108,7 +108,7 @@ func (w *world) traceEntry(index uint64, entry []byte) {
 		if !c.id.IsZero() {
 			name += short(c.id)
 		}
-		w.Line("%8s term %d: kind %d %s %s branch %d fate %d one_phase %v", "", term, c.kind, name, c.reason, c.branch+1, c.fate, c.onePhase)
+		w.Line("%8s term %d: kind %d %s %s branch %d fate %d one_phase %v", "", term, c.kind, name, c.reason, c.branch+1, c.status, c.onePhase)
 	}
 }
 

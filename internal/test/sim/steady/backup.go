@@ -66,7 +66,7 @@ func (w *world) restore(b *backup) {
 		j.committed, j.rolledBack = b.ends[id][0], b.ends[id][1]
 		j.unsure = j.unsure || !j.over
 	}
-	disks, err := txn.Reincarnate(txn.Reincarnation{Cluster: clusterID, Incarnation: w.incarnation, ExpireMs: expireMs}, b.shards...)
+	disks, err := txn.RestoreSnapshots(txn.RestoreOptions{Cluster: clusterID, Incarnation: w.incarnation, ExpireMs: expireMs}, b.shards...)
 	if err != nil {
 		w.Fail("restore: %v", err)
 	}

@@ -47,7 +47,7 @@ func (w *world) name(j *job, home *node, unixMs uint64) {
 	w.lastID++
 	var random [10]byte
 	binary.BigEndian.PutUint64(random[2:], w.lastID)
-	j.id = txnid.New(unixMs, random).At(uint32(home.index), uint32(len(w.nodes)))
+	j.id = txnid.New(unixMs, random).WithHome(uint32(home.index), uint32(len(w.nodes)))
 	w.jobs[j.id] = j
 }
 
@@ -57,7 +57,7 @@ func (w *world) submit(j *job, n *node) {
 	for _, s := range j.services {
 		b.Branches = append(b.Branches, txn.BeginBranch{Service: s.name, Generation: s.generation, Ops: [][]byte{{1}}})
 	}
-	for _, p := range txn.SplitLocks(lock.Fold(j.needs), func(string) uint32 { return 1 }, uint32(len(w.nodes))) {
+	for _, p := range txn.SplitLocks(lock.Normalize(j.needs), func(string) uint32 { return 1 }, uint32(len(w.nodes))) {
 		if int(p.Shard) == n.index {
 			b.Locks = p.Needs
 		} else {

@@ -85,11 +85,11 @@ func (s *service) serve(c *shard.Call) (d shard.CallDone) {
 	case answer == shard.Indefinite:
 		answer = s.prepare(c, j)
 	}
-	d.Answer = answer
+	d.Response = answer
 	return d
 }
 
-func (s *service) prepare(c *shard.Call, j *job) shard.AnswerKind {
+func (s *service) prepare(c *shard.Call, j *job) shard.ResponseKind {
 	if c.ID.Less(s.below[c.ID.Shard(uint32(s.w.opt.Shards))]) {
 		return shard.VoteNo // a late prepare of a transaction that ended long ago
 	}

@@ -21,14 +21,14 @@ import (
 
 // Issuer publishes one key over TLS.
 type Issuer struct {
-	URL   string
-	CA    string       // path of the CA file for its TLS certificate
-	Down  atomic.Bool  // if set, it responds with 503
-	Asked atomic.Int64 // number of requests received
+	URL      string
+	CA       string       // path of the CA file for its TLS certificate
+	Down     atomic.Bool  // if set, it responds with 503
+	Requests atomic.Int64 // number of requests received
 
-	Token   atomic.Pointer[string] // if set, the bearer token that it requires
-	KeysURL atomic.Pointer[string] // if set, the jwks_uri that it publishes
-	Seen    atomic.Pointer[string] // the Authorization header of the latest request
+	Token             atomic.Pointer[string] // if set, the bearer token that it requires
+	KeysURL           atomic.Pointer[string] // if set, the jwks_uri that it publishes
+	LastAuthorization atomic.Pointer[string] // the Authorization header of the latest request
 
 	t   testing.TB
 	key atomic.Pointer[ecdsa.PrivateKey]
@@ -46,8 +46,8 @@ func Start(t testing.TB) *Issuer {
 }
 
 func (i *Issuer) serve(w http.ResponseWriter, r *http.Request) {
-	i.Asked.Add(1)
-	i.Seen.Store(new(r.Header.Get("Authorization")))
+	i.Requests.Add(1)
+	i.LastAuthorization.Store(new(r.Header.Get("Authorization")))
 	if token := i.Token.Load(); token != nil && r.Header.Get("Authorization") != "Bearer "+*token {
 		w.WriteHeader(http.StatusForbidden)
 		return

@@ -14,11 +14,11 @@ type Need struct {
 
 func (n Need) compareKey(key string) int { return cmp.Compare(n.Key, key) }
 
-// Fold normalizes needs into the set that Claim takes. It adds an intention lock for every ancestor, lists each
+// Normalize turns needs into the set that Claim takes. It adds an intention lock for every ancestor, lists each
 // node once in the weakest mode that covers all its uses, and omits what a lock on an ancestor already grants.
-// The result is in canonical order: byte order of keys, so an ancestor precedes its descendants. Fold is
+// The result is in canonical order: byte order of keys, so an ancestor precedes its descendants. Normalize is
 // idempotent and does not modify its argument.
-func Fold(needs []Need) []Need {
+func Normalize(needs []Need) []Need {
 	all := make([]Need, 0, 3*len(needs))
 	for _, n := range needs {
 		all = append(all, n)

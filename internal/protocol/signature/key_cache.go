@@ -9,16 +9,16 @@ import (
 // maxDerived bounds the number of services whose keys are cached.
 const maxDerived = 16 << 10
 
-// Derived caches the keys of services, since deriving one costs as much as signing a call. The zero value
+// KeyCache keeps the keys of services, since deriving one costs as much as signing a call. The zero value
 // is ready to use. It is safe for concurrent use.
-type Derived struct {
+type KeyCache struct {
 	mu      sync.Mutex
 	cluster []ClusterKey // the keys from which the cached keys were derived
 	keys    map[string][]Key
 }
 
 // Of is a caching Derive. The caller must not modify cluster or the result afterwards.
-func (d *Derived) Of(cluster []ClusterKey, service string) []Key {
+func (d *KeyCache) Of(cluster []ClusterKey, service string) []Key {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	same := slices.EqualFunc(cluster, d.cluster, func(a, b ClusterKey) bool { return bytes.Equal(a, b) })

@@ -105,40 +105,40 @@ func drawNeeds(t *rapid.T, label string, modes ...Mode) []Need {
 	}), 0, 6).Draw(t, label)
 }
 
-func TestFoldIsSufficientAndMinimal(t *testing.T) {
+func TestNormalizeIsSufficientAndMinimal(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		needs := drawNeeds(t, "needs", IS, IX, S, SIX, X)
 		given := slices.Clone(needs)
-		set := Fold(needs)
+		set := Normalize(needs)
 		if !slices.Equal(needs, given) {
-			t.Fatalf("Fold changed its argument")
+			t.Fatalf("Normalize changed its argument")
 		}
 		if f := fault(set, needs); f != "" {
-			t.Fatalf("Fold(%v) = %v: %s", needs, set, f)
+			t.Fatalf("Normalize(%v) = %v: %s", needs, set, f)
 		}
-		if again := Fold(set); !slices.Equal(again, set) {
-			t.Fatalf("folded twice: %v, once: %v", again, set)
+		if again := Normalize(set); !slices.Equal(again, set) {
+			t.Fatalf("normalized twice: %v, once: %v", again, set)
 		}
 		for i := range set {
 			if fault(slices.Delete(slices.Clone(set), i, i+1), needs) == "" {
-				t.Fatalf("Fold(%v) = %v: %v could be left out", needs, set, set[i])
+				t.Fatalf("Normalize(%v) = %v: %v could be left out", needs, set, set[i])
 			}
 			for m := range Mode(modes) {
 				less := slices.Clone(set)
 				less[i].Mode = m
 				if m != set[i].Mode && covers(set[i].Mode, m) && fault(less, needs) == "" {
-					t.Fatalf("Fold(%v) = %v: %s would do for %v", needs, set, m, set[i])
+					t.Fatalf("Normalize(%v) = %v: %s would do for %v", needs, set, m, set[i])
 				}
 			}
 		}
 		slices.Reverse(needs)
-		if other := Fold(needs); !slices.Equal(other, set) {
+		if other := Normalize(needs); !slices.Equal(other, set) {
 			t.Fatalf("the order of the needs matters: %v, %v", other, set)
 		}
 	})
 }
 
-// This is the central property of hierarchical locking: two folded sets are compatible exactly
+// This is the central property of hierarchical locking: two normalized sets are compatible exactly
 // when their declared keys, each covering its whole subtree, do not conflict.
 func TestSetsConflictExactlyWhenTheirKeysDo(t *testing.T) {
 	under := func(a, b string) bool { return a == b || strings.HasPrefix(a, b+"/") }
@@ -153,15 +153,15 @@ func TestSetsConflictExactlyWhenTheirKeysDo(t *testing.T) {
 			}
 		}
 		got := true
-		for _, a := range Fold(one) {
-			for _, b := range Fold(two) {
+		for _, a := range Normalize(one) {
+			for _, b := range Normalize(two) {
 				if a.Key == b.Key && !Compatible(a.Mode, b.Mode) {
 					got = false
 				}
 			}
 		}
 		if got != want {
-			t.Fatalf("%v and %v: together %v, want %v; folded %v and %v", one, two, got, want, Fold(one), Fold(two))
+			t.Fatalf("%v and %v: together %v, want %v; normalized %v and %v", one, two, got, want, Normalize(one), Normalize(two))
 		}
 	})
 }
@@ -182,8 +182,8 @@ func TestUpdateKeepsLaterReadersOut(t *testing.T) {
 			}
 		}
 		table := NewTable()
-		table.Claim(txnid.Floor(1), 1, Fold(held))
-		if got := table.Claim(txnid.Floor(2), 2, Fold(asked)); got != want {
+		table.Claim(txnid.Floor(1), 1, Normalize(held))
+		if got := table.Claim(txnid.Floor(2), 2, Normalize(asked)); got != want {
 			t.Fatalf("%v beside %v: granted %v, want %v\n%s", asked, held, got, want, table)
 		}
 	})

@@ -11,8 +11,8 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/refusal"
 )
 
-// answer holds the response fields that the participant contract defines. A nil field was absent.
-type answer struct {
+// responseBody holds the response fields that the participant contract defines. A nil field was absent.
+type responseBody struct {
 	vote, outcome, reason, message, execution *string
 	executed, retryable                       *bool
 	code                                      string           // empty if it is invalid
@@ -24,8 +24,8 @@ type answer struct {
 // case-sensitive. A known field with the wrong type is an error, and so is one that is repeated with a
 // different value, except for results. encoding/json would accept "Vote" as a vote, and given both
 // "no" and "yes" it would use the last.
-func parseResponseBody(body []byte) (answer, error) {
-	var a answer
+func parseResponseBody(body []byte) (responseBody, error) {
+	var a responseBody
 	body = withoutMark(body)
 	if !json.Valid(body) {
 		return a, errors.New("not valid JSON")

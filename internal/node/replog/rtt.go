@@ -8,44 +8,44 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// distanceSamples is the number of recent heartbeats from which the round-trip time is estimated. With the default
+// rttSamples is the number of recent heartbeats from which the round-trip time is estimated. With the default
 // election timeout, that many heartbeats span a second or two.
-const distanceSamples = 16
+const rttSamples = 16
 
-// distance measures the network's round trip to one member, as the duration of the fastest recent heartbeat. Heartbeats
+// rttEstimate measures the network's round trip to one member, as the duration of the fastest recent heartbeat. Heartbeats
 // suit this purpose because a member responds to them without using its disk. The fastest heartbeat is the one that has
 // waited least in queues.
-type distance struct {
+type rttEstimate struct {
 	mu      sync.Mutex
 	samples []time.Duration // round-trip times of the latest heartbeats, oldest first; cleared when a heartbeat fails
 }
 
-func (d *distance) record(took time.Duration, err error) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
+func (e *rttEstimate) record(took time.Duration, err error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
 	if err != nil {
-		d.samples = d.samples[:0]
+		e.samples = e.samples[:0]
 		return
 	}
-	if len(d.samples) == distanceSamples {
-		d.samples = slices.Delete(d.samples, 0, 1)
+	if len(e.samples) == rttSamples {
+		e.samples = slices.Delete(e.samples, 0, 1)
 	}
-	d.samples = append(d.samples, took)
+	e.samples = append(e.samples, took)
 }
 
 // roundTrip returns the shortest recent round-trip time, or 0 and false if the member does not respond.
-func (d *distance) roundTrip() (time.Duration, bool) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if len(d.samples) == 0 {
+func (e *rttEstimate) roundTrip() (time.Duration, bool) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if len(e.samples) == 0 {
 		return 0, false
 	}
-	return slices.Min(d.samples), true
+	return slices.Min(e.samples), true
 }
 
-func (t *transport) distance(member raft.ServerID) *distance {
-	d, _ := t.distances.LoadOrStore(member, new(distance))
-	return d.(*distance)
+func (t *transport) rtt(member raft.ServerID) *rttEstimate {
+	d, _ := t.rtts.LoadOrStore(member, new(rttEstimate))
+	return d.(*rttEstimate)
 }
 
 // heartbeat sends a heartbeat, and measures its round trip.
@@ -54,7 +54,7 @@ func (t *transport) heartbeat(
 ) error {
 	began := time.Now()
 	err := t.urgent.AppendEntries(id, target, args, resp)
-	t.distance(id).record(time.Since(began), err)
+	t.rtt(id).record(time.Since(began), err)
 	return err
 }
 
@@ -68,7 +68,7 @@ func (t *transport) quorumRoundTrip(voters []string) time.Duration {
 	for _, voter := range voters {
 		if voter == string(t.self) {
 			trips = append(trips, 0)
-		} else if trip, ok := t.distance(raft.ServerID(voter)).roundTrip(); ok {
+		} else if trip, ok := t.rtt(raft.ServerID(voter)).roundTrip(); ok {
 			trips = append(trips, trip)
 		}
 	}

@@ -9,12 +9,12 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/failure"
 )
 
-// Limits on a participant's response. A response that exceeds MaxAnswerBytes or MaxResults is Indefinite. A text that
+// Limits on a participant's response. A response that exceeds MaxResponseBytes or MaxResults is Indefinite. A text that
 // exceeds MaxReasonBytes is truncated.
 const (
-	MaxAnswerBytes = 1 << 20
-	MaxResults     = 1 << 16 // values for the client: one for each operation that a transaction can have
-	MaxReasonBytes = 1024    // for Result.Reason and Result.Message
+	MaxResponseBytes = 1 << 20
+	MaxResults       = 1 << 16 // values for the client: one for each operation that a transaction can have
+	MaxReasonBytes   = 1024    // for Result.Reason and Result.Message
 )
 
 // Voted converts a participant's vote to a Result. reason is nil if the participant gave no reason. mayReadOnly says

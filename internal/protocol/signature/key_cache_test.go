@@ -6,7 +6,7 @@ import (
 )
 
 func TestDerivedKeysFollowRotation(t *testing.T) {
-	var d Derived
+	var d KeyCache
 	old, next := NewClusterKey(), NewClusterKey()
 	for step, cluster := range [][]ClusterKey{{old}, {old}, {old, next}, {next}, {old}} {
 		for _, service := range []string{"bank-a", "bank-b"} {

@@ -7,7 +7,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
-func TestReincarnateKeepsTransactionsAndFencesOldIDs(t *testing.T) {
+func TestRestoreKeepsTransactionsAndFencesOldIDs(t *testing.T) {
 	s := New(0, 1)
 	var effects []Effect
 	index := uint64(0)
@@ -25,8 +25,8 @@ func TestReincarnateKeepsTransactionsAndFencesOldIDs(t *testing.T) {
 		t.Fatal("no members to drop")
 	}
 	expire := uint64(epochMs + 3_600_000)
-	change := Reincarnation{Cluster: [16]byte{7}, Incarnation: 5, ExpireMs: expire, By: "ops", Reason: "fire"}
-	after, err := Reincarnate(change, before)
+	change := RestoreOptions{Cluster: [16]byte{7}, Incarnation: 5, ExpireMs: expire, By: "ops", Reason: "fire"}
+	after, err := RestoreSnapshots(change, before)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,8 +51,8 @@ func TestReincarnateKeepsTransactionsAndFencesOldIDs(t *testing.T) {
 	if r.Expired(testID(1)) || r.Get(testID(1)) == nil {
 		t.Error("a known transaction is gone")
 	}
-	if r.Forgotten().UnixMs() > lowestLive(r).UnixMs() {
-		t.Errorf("forgets below %v, but %v is open", r.Forgotten(), lowestLive(r))
+	if r.ForgottenBelow().UnixMs() > lowestLive(r).UnixMs() {
+		t.Errorf("forgets below %v, but %v is open", r.ForgottenBelow(), lowestLive(r))
 	}
 	effects = effects[:0]
 	if err := r.Apply(index+1, 1, entryOf(AppendAbort(nil, AbortCmd{ID: lost})), &effects); err != nil {
@@ -73,7 +73,7 @@ func TestReincarnateKeepsTransactionsAndFencesOldIDs(t *testing.T) {
 		t.Fatal(err)
 	}
 	last := len(r.trail) - 1
-	if e := r.trail[last]; e.Audit != (Audit{Deed: DeedRestore, Detail: "incarnation 5", By: "ops", Reason: "fire"}) || e.AtMs != expire {
+	if e := r.trail[last]; e.Audit != (Audit{Action: AuditRestore, Detail: "incarnation 5", By: "ops", Reason: "fire"}) || e.AtMs != expire {
 		t.Errorf("the trail ends with %+v", e)
 	}
 	r.trail, r.restarting, r.numberedFromMs = r.trail[:last], false, s.numberedFromMs
@@ -90,20 +90,20 @@ func TestReincarnateKeepsTransactionsAndFencesOldIDs(t *testing.T) {
 		t.Error("something else was changed")
 	}
 
-	for name, change := range map[string]Reincarnation{
+	for name, change := range map[string]RestoreOptions{
 		"another cluster":             {Cluster: [16]byte{8}, Incarnation: 5},
 		"the same incarnation":        {Cluster: [16]byte{7}, Incarnation: 2},
 		"an earlier incarnation":      {Cluster: [16]byte{7}, Incarnation: 1},
 		"a time out of range for ids": {Cluster: [16]byte{7}, Incarnation: 5, ExpireMs: 1 << 48},
 	} {
-		if _, err := Reincarnate(change, before); !errors.Is(err, ErrFormat) {
+		if _, err := RestoreSnapshots(change, before); !errors.Is(err, ErrFormat) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	if _, err := Reincarnate(change, snapshotOf(New(0, 1))); !errors.Is(err, ErrFormat) {
+	if _, err := RestoreSnapshots(change, snapshotOf(New(0, 1))); !errors.Is(err, ErrFormat) {
 		t.Errorf("without a leader: %v", err)
 	}
-	if _, err := Reincarnate(change, before, before); !errors.Is(err, ErrFormat) {
+	if _, err := RestoreSnapshots(change, before, before); !errors.Is(err, ErrFormat) {
 		t.Errorf("of another shard: %v", err)
 	}
 }
@@ -120,11 +120,11 @@ func TestServicesRegisteredAfterARestoreAreAdmitted(t *testing.T) {
 	early := backedUp(t, []*clocked{registry})[0]
 	registry.apply(epochMs, AppendPutService(nil, &Service{Name: "short"}))
 	other.apply(epochMs, AppendDrainHere(nil, "short", registry.s.Service("short").Generation))
-	states := restoredFrom(t, []*State{early, other.s}, Reincarnation{Incarnation: 2, ExpireMs: epochMs})
+	states := restoredFrom(t, []*State{early, other.s}, RestoreOptions{Incarnation: 2, ExpireMs: epochMs})
 	registry.s, other.s = states[0], states[1]
 	for _, name := range []string{"new", "short"} {
 		registry.apply(epochMs, AppendPutService(nil, &Service{Name: name}))
-		if why := other.s.Admits(name, registry.s.Service(name).Generation); why != "" {
+		if why := other.s.BranchRejection(name, registry.s.Service(name).Generation); why != "" {
 			t.Errorf("service %s, registered after the restore: %s", name, why)
 		}
 	}

@@ -20,17 +20,17 @@ func TestRoundTripIsThatOfTheNearestQuorum(t *testing.T) {
 	}
 	expect("a sole voter", 0, "a")
 	expect("before any heartbeat", 0, "a", "b", "c")
-	leader.distance("b").record(ms, nil)
-	leader.distance("c").record(70*ms, nil)
+	leader.rtt("b").record(ms, nil)
+	leader.rtt("c").record(70*ms, nil)
 	expect("a near and a far voter", ms, "a", "b", "c")
 	expect("the near one does not vote", 70*ms, "a", "c", "d")
-	for range distanceSamples - 1 {
-		leader.distance("b").record(20*ms, nil)
+	for range rttSamples - 1 {
+		leader.rtt("b").record(20*ms, nil)
 	}
 	expect("heartbeats are delayed", ms, "a", "b", "c")
-	leader.distance("b").record(20*ms, nil)
+	leader.rtt("b").record(20*ms, nil)
 	expect("the route has changed", 20*ms, "a", "b", "c")
-	leader.distance("b").record(ms, io.EOF)
+	leader.rtt("b").record(ms, io.EOF)
 	expect("the near voter is down", 70*ms, "a", "b", "c")
 }
 

@@ -19,8 +19,8 @@ import (
 // Step 4 must come last. It may grant a transaction its locks and so change its status, but the flags of step 3 depend
 // on the status that the transaction had in the backup.
 
-// Reincarnation has the parameters that the caller chooses for a restore from a backup.
-type Reincarnation struct {
+// RestoreOptions has the parameters that the caller chooses for a restore from a backup.
+type RestoreOptions struct {
 	Cluster [16]byte
 	// Incarnation must be greater than that of every earlier cluster with this id, because it is the most
 	// significant part of fencing tokens.
@@ -46,7 +46,7 @@ const lostGenerations = 1 << 16
 // PlanRestore returns the states with which a restored cluster starts. backup has the states of all shards, in shard order;
 // PlanRestore modifies them, so the caller must not use them again. The returned states may only be used to write snapshots
 // (see Capture). The error is an *UnfinishedError if unfinished work prevents the requested change in the number of shards.
-func PlanRestore(backup []*State, c Reincarnation) ([]*State, error) {
+func PlanRestore(backup []*State, c RestoreOptions) ([]*State, error) {
 	extents, used := make(Extents, len(backup)), UsedVersions{}
 	for i, s := range backup {
 		if int(s.shard) != i || int(s.shards) != len(backup) {
@@ -63,7 +63,7 @@ func PlanRestore(backup []*State, c Reincarnation) ([]*State, error) {
 		}
 	}
 	for i, s := range states {
-		if err := s.reincarnate(c, extents, used); err != nil {
+		if err := s.startIncarnation(c, extents, used); err != nil {
 			return nil, fmt.Errorf("shard %d: %w", i, err)
 		}
 	}
@@ -82,8 +82,8 @@ func PlanRestore(backup []*State, c Reincarnation) ([]*State, error) {
 	return states, nil
 }
 
-// Reincarnate is like PlanRestore, but takes and returns encoded snapshots, one for each shard.
-func Reincarnate(c Reincarnation, snapshots ...[]byte) (rewritten [][]byte, err error) {
+// RestoreSnapshots is like PlanRestore, but takes and returns encoded snapshots, one for each shard.
+func RestoreSnapshots(c RestoreOptions, snapshots ...[]byte) (rewritten [][]byte, err error) {
 	states, err := restoreAll(snapshots)
 	if err != nil {
 		return nil, err
@@ -116,9 +116,9 @@ func captureAll(states []*State) [][]byte {
 	return snapshots
 }
 
-// reincarnate starts a new incarnation of one shard. It drops the old cluster's members and placement, since the new
+// startIncarnation starts a new incarnation of one shard. It drops the old cluster's members and placement, since the new
 // cluster starts with a member of its own. extents has one element for each shard of the backup.
-func (s *State) reincarnate(c Reincarnation, extents Extents, used UsedVersions) error {
+func (s *State) startIncarnation(c RestoreOptions, extents Extents, used UsedVersions) error {
 	switch {
 	case !s.booted:
 		return fmt.Errorf("%w: snapshot of a shard that never had a leader", ErrFormat)
@@ -146,7 +146,7 @@ func (s *State) reincarnate(c Reincarnation, extents Extents, used UsedVersions)
 		if len(extents) != int(s.shards) {
 			detail += fmt.Sprintf(", shards from %d to %d", len(extents), s.shards)
 		}
-		s.addToTrail(Audit{Deed: DeedRestore, Detail: detail, By: c.By, Reason: c.Reason}, c.ExpireMs)
+		s.addToTrail(Audit{Action: AuditRestore, Detail: detail, By: c.By, Reason: c.Reason}, c.ExpireMs)
 	}
 	s.watermark = max(s.watermark, c.ExpireMs)
 	if s.level >= LevelClocks {
@@ -184,18 +184,18 @@ func (s *State) flagRestored(pause bool) error {
 		if !t.Status.Decided() {
 			s.flagUndecided(t)
 		}
-		t.WallDelays = t.Posted()
-		if t.Posted() {
+		t.WallDelays = t.InOutbox()
+		if t.InOutbox() {
 			t.CommittedIn = cmp.Or(t.CommittedIn, s.incarnation)
 		}
-		if t.Posted() || t.Ticket != 0 && !t.Status.Decided() {
+		if t.InOutbox() || t.Ticket != 0 && !t.Status.Decided() {
 			t.PlacedIn = cmp.Or(t.PlacedIn, s.incarnation)
 		}
 	}
 	return nil
 }
 
-// Paused reports whether the shard was restored with Reincarnation.Pause and has not been released.
+// Paused reports whether the shard was restored with RestoreOptions.Pause and has not been released.
 func (s *State) Paused() bool { return s.paused }
 
 // RestartedMs returns the log time at which transactions resumed after the latest restore, or 0.
