@@ -18,16 +18,6 @@
 // Records are synced only before a snapshot of the shard is stored, and when their segment is sealed. What a
 // crash loses is written again when the log is replayed.
 //
-//	record.go   a record and its encoding
-//	store.go    the queue and the writer's goroutine
-//	write.go    appending records, and sealing segments
-//	view.go     a shard's segments and gaps, as readers see them
-//	load.go     reading the directory at startup, and repairing damaged segments
-//	expire.go   the limits on age and bytes, and a full disk
-//	clock.go    whether the wall clock can be trusted with the limit on age
-//	filter.go   what a search matches, and the terms under which a record is indexed
-//	search.go   lookups and searches
-//	copy.go     reading records by number, for exports and other nodes
-//
-// idempotency.go finds the holder of an idempotency key, and key_filter.go proves most keys to be new.
+// Start with store.go, which has the queue and the writer, and view.go, which has what readers see. Lookups and
+// searches enter through search.go.
 package history

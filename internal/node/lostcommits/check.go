@@ -8,10 +8,8 @@
 //
 // Calls carry that name, so the evidence is safe even before the coordinator has noticed the change.
 //
-// check.go checks one service, compare.go compares its commits, and verifier.go decides when. mark.go looks for one local commit.
-// records.go reads what a database holds of given transactions. uncompared.go names the services whose losses may be unlisted.
-// keep.go pauses the run of the services whose records an operator still needs.
-// A check probes every instance, which also shows its health to package queue. unwatched.go probes the other services.
+// Start with Verifier.check, which checks one service, and then read compare.go. A check probes every instance, which
+// also shows the instance's health to package queue.
 package lostcommits
 
 import (

@@ -4,11 +4,7 @@
 // others" refunds a payment that the others have lost too. So all advice for such a transaction comes from Advise, which sees
 // every database. The findings point to it, and the request that ends an orphan is checked against it.
 //
-//   - advice.go: the table, as a pure function
-//   - facts.go: what each record proves
-//   - list.go: collects the entries, and reads their databases
-//   - needed.go: names the services that must keep their records for the entries
-//   - finish.go: ends an entry's orphans
+// Start with Advise, which is a pure function. list.go collects its input from the databases.
 package recovery
 
 import (

@@ -4,9 +4,7 @@
 // from the transaction's record. A new leader therefore continues the same trace without any handover.
 // The caller decides what goes into a span (spans.go in internal/node/driver).
 //
-//   - tracer.go, environment.go, variables.go: configuration and export
-//   - trace.go: the trace of one transaction
-//   - agent.go: the spans of agents
+// Start with trace.go, which builds the trace of one transaction.
 package telemetry
 
 import (

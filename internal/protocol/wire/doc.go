@@ -5,18 +5,8 @@
 // new field may be absent. TestWireFormatIsPinned in internal/node/cluster checks every message against files that the last
 // release wrote.
 //
-//   - transaction.go: submissions, steps, and the state of a transaction
-//   - service.go: registrations and the health of services
-//   - registration.go, url.go: validation of a registration
-//   - action.go: operations that cannot be prepared
-//   - lock.go: keys, their holders and waiters, and deadlocks
-//   - cluster.go: nodes and shards
-//   - vitals.go: the health of each node
-//   - sweep.go: orphaned branches
-//   - backup.go: the state of every shard
-//   - caller.go, audit.go: the sender of a request, and the audit trail
-//   - cause.go: redaction of participants' errors
-//   - page.go, forwarding.go: page tokens, and where a request was forwarded
+// Each subject has one file. Start with transaction.go (submissions, steps and their results) and service.go
+// (registrations).
 //
 // Other messages between nodes are in internal/node/cluster (wire.go), internal/core/shard (message.go) and
 // internal/node/cluster/peer.

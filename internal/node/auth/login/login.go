@@ -4,9 +4,7 @@
 //	certificate -> one of its SANs is in the file ---------+-> access.Identity
 //	JWT         -> an issuer in the file has signed it ----+
 //
-// file.go reads the file, token.go edits its tokens, jwt.go and issuer.go verify JWTs, and
-// rule.go maps their claims to roles.
-// Errors and log lines never contain a token.
+// Start with Identities in this file. Errors and log lines never contain a token.
 package login
 
 import (

@@ -1,8 +1,5 @@
 // Package pki creates certificates and reads them from files.
 //
-//	authority.go  a certificate authority (CA) and the certificates that it issues
-//	files.go      CAs and bundles supplied by operators
-//
 // A cluster has a dedicated CA for the peer port, which signs only node certificates. The certificate of a
 // client or a service is therefore never valid on that port.
 package pki

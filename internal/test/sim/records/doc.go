@@ -5,9 +5,5 @@
 //	                   \-> sim.Twins --> the same effects and bytes after loading a snapshot
 //	                   \-> the latest release's txn.State --> the same bytes (release_test.go)
 //
-//	generator.go     entries, ids and keys
-//	contention.go    sagas, checks and other homes' claims that compete for a few keys
-//	transactions.go  any record about a transaction, valid or not
-//	registry.go      any record about services and members
-//	run.go           one seed: two shards, and for some seeds a restore from a backup
+// Start with run.go, which runs one seed, and then read generator.go.
 package records
