@@ -22,7 +22,7 @@ func (s *Shard) checkIDTime(id txnid.ID) *reason.Error {
 	// Use the later of wall time and log time, because this leader's clock may be slow.
 	if now := s.st.LogMsAt(s.now.WallMs); id.UnixMs() > now+s.cfg.MaxIDAheadMs {
 		return reason.New(reason.IDFromFuture,
-			"correct the clock that generates the ids, or generate them from the time that the coordinator reports",
+			"check the clocks of the client and the coordinator, or generate ids from the time that the coordinator reports",
 			"the id's timestamp is %d ms ahead of the coordinator's clock; at most %d ms are allowed", id.UnixMs()-now, s.cfg.MaxIDAheadMs)
 	}
 	return nil

@@ -28,6 +28,7 @@ type RestoreOptions struct {
 	// ExpireMs (Unix ms) is the timestamp up to which the restore expires the transaction ids that the backup lacks. An
 	// expired id can never begin again, and is never reported as aborted. This is necessary because the old cluster may
 	// have committed or aborted a transaction with that id after the backup.
+	// It is the wall time of the restore. After a wrong clock, later ids expire too; see expireLogTimeIDs.
 	ExpireMs uint64
 	// By and Reason go into the audit trail, which records the restore at time ExpireMs.
 	By, Reason string
@@ -54,6 +55,7 @@ func PlanRestore(backup []*State, c RestoreOptions) ([]*State, error) {
 		}
 		extents[i] = s.extent()
 		maps.Copy(used, s.usedVersions())
+		s.expireLogTimeIDs(c.ExpireMs) // before reshard, which merges the times of all shards
 	}
 	states := backup
 	if c.Shards != 0 && int(c.Shards) != len(backup) {
@@ -148,14 +150,7 @@ func (s *State) startIncarnation(c RestoreOptions, extents Extents, used UsedVer
 		}
 		s.addToTrail(Audit{Action: AuditRestore, Detail: detail, By: c.By, Reason: c.Reason}, c.ExpireMs)
 	}
-	s.watermark = max(s.watermark, c.ExpireMs)
-	if s.level >= LevelClocks {
-		// ExpireMs may come from a clock that was ahead, so that even ids with the current time are expired. The
-		// coordinator then takes the timestamps of new ids from log time (s.nowMs), so move log time past the expired
-		// ids. The wall clock gradually catches up; see clock.go.
-		s.nowMs = max(s.nowMs, s.watermark+WatermarkLagMs)
-		s.join()
-	}
+	s.expireThrough(c.ExpireMs)
 	if s.level >= LevelHistory { // a backup does not include the history, so the numbering of forgotten transactions restarts
 		s.startNumbering()
 	}
@@ -165,6 +160,37 @@ func (s *State) startIncarnation(c RestoreOptions, extents Extents, used UsedVer
 		s.membersChangedAt = s.applied
 	}
 	return nil
+}
+
+// maxExtrapolatedMs is the age of a backup up to which a restore trusts the backup's wall time. A backup that looks older may
+// come from a clock that was reset to 1970. Extrapolating its log time would expire the ids of the next decades.
+const maxExtrapolatedMs = 7 * 24 * 60 * 60 * 1000
+
+// expireLogTimeIDs handles a backup in which new ids came from log time (see IDTimeMs), and so lay in the future. It expires
+// every id that the old cluster can have accepted until restoreMs, the wall time of the restore.
+func (s *State) expireLogTimeIDs(restoreMs uint64) {
+	if s.level < LevelClocks || !s.timestampExpired(s.wallMs) {
+		return
+	}
+	// A shard that has not resumed since an earlier restore may still have the wall time of the earlier backup.
+	doubtfulWallTime := s.restarting || restoreMs > s.wallMs+maxExtrapolatedMs
+	if doubtfulWallTime && !s.timestampExpired(restoreMs) {
+		return // ids with the correct time are valid, and must stay so
+	}
+	// Nodes and clients add a fixed offset to their clocks. Their ids outrun a log time that advances at half speed.
+	s.expireThrough(s.LogMsAt(restoreMs) + MaxIDAheadMs)
+}
+
+// expireThrough expires all ids with timestamps up to ms.
+func (s *State) expireThrough(ms uint64) {
+	s.watermark = max(s.watermark, ms)
+	if s.level >= LevelClocks {
+		// ms may lie in the future, so that even ids with the current time are expired. The coordinator then takes
+		// the timestamps of new ids from log time (s.nowMs), so move log time past the expired ids. The wall clock
+		// gradually catches up; see clock.go.
+		s.nowMs = max(s.nowMs, s.watermark+WatermarkLagMs)
+		s.join()
+	}
 }
 
 // flagRestored flags the transactions that may have made further progress in the old cluster after the backup. It also
