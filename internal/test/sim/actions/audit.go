@@ -14,6 +14,7 @@ import (
 // book holds what the log records about a transaction. Its int fields are log indexes; 0 means not yet.
 type book struct {
 	begun     bool
+	beganMs   uint64
 	called    bool // a do or undo has been sent
 	decision  sim.Decision
 	decidedAt int
@@ -87,12 +88,16 @@ func (a *auditor) recorded(lines []string, effects []txn.Effect) {
 // follow records the changes to a transaction and checks that they are justified.
 func (a *auditor) follow(j *job, t *txn.Txn) {
 	w, at := a.w, len(a.w.log.entries)
+	if !j.begun {
+		j.beganMs = a.startMs(t.BeganMs)
+	}
 	j.begun = true
 	if d := decisionOf(t); d != j.decision {
 		if j.decision != sim.Undecided {
 			w.Fail("decision of %s changed from %s to %s", w.short(j.id.String()), j.decision, d)
 		}
-		j.decision, j.decidedAt, j.decidedUs, j.decidedMs = d, at, w.NowUs(), t.DecidedMs
+		j.decision, j.decidedAt, j.decidedUs, j.decidedMs = d, at, w.NowUs(), a.startMs(t.DecidedMs)
+		a.checkTimeout(j, t)
 		a.decided(j)
 	}
 	if t.Status == txn.Preparing || t.Status.Decided() {
@@ -254,6 +259,9 @@ func (a *auditor) called(n *node, c *shard.Call) {
 		unless(decided == sim.Commit, "before COMMIT is in the log")
 		unless(j.heldAt <= j.freedAt || !known(j.heldAt), "despite an unresolved hazard")
 		unless(w.time().WallMs >= j.decidedMs+p.delayMs, "too early")
+		if p.delayMs > 0 {
+			a.hitAfterJump(DelayAfterJump)
+		}
 		for k := range j.parts {
 			if j.parts[k].kind != txn.Retriable || slices.Contains(p.after, uint32(k)) {
 				unless(known(j.ended[k]), "before the end of "+w.name(c.ID, uint32(k)).String())

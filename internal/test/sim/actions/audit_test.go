@@ -48,7 +48,7 @@ func (j *job) recordBegin() {
 }
 
 func (j *job) recordAbort() {
-	j.record(txn.AppendAbort(nil, txn.AbortCmd{ID: j.id, Reason: reason.Timeout}))
+	j.record(txn.AppendAbort(nil, txn.AbortCmd{ID: j.id, Reason: reason.ClientRollback}))
 }
 
 // call has a branch's service serve a call, and returns the branch's state there.

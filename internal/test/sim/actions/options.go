@@ -28,6 +28,7 @@ type Options struct {
 
 	CrashUs, DeposeUs, SilentUs int64 // mean intervals between these faults; 0 means never
 	DownUs                      int64 // mean interval between connection outages; 0 means never
+	ClockJumpUs                 int64 // mean interval between requests that meet a wrong clock; 0 means never
 	RestoreUs                   int64 // mean time to a backup, and from it to the restore; 0 means never
 	SettleUs                    int64 // how long an operator waits before settling; 0 means forever
 
@@ -65,5 +66,12 @@ func restoreSwarm(seed uint64) Options {
 	o, d := Swarm(seed), sim.NewDice(seed, 31)
 	o.Jobs, o.Keys, o.EveryUs, o.AppendUs = 20, 1, 15*ms, 20*ms
 	o.RestoreUs, o.PreparedPct = sim.Pick(d, 100*ms, second), sim.Pick(d, 30, 100)
+	return o
+}
+
+// clockSwarm draws options under which clocks jump, and new leaders inherit delays and timeouts.
+func clockSwarm(seed uint64) Options {
+	o, d := Swarm(seed), sim.NewDice(seed, 37)
+	o.ClockJumpUs, o.DeposeUs = sim.Pick(d, second, 10*second), sim.Pick(d, 2*second, 10*second)
 	return o
 }

@@ -40,3 +40,11 @@ var (
 
 	RestoredChecked = situations.New("restored transaction that may lack steps committed by its check")
 )
+
+// The situations that a batch of seeds with wrong clocks must reach.
+var (
+	clockSituations sim.Situations
+
+	DelayAfterJump   = clockSituations.New("delayed message sent after a clock was corrected")
+	TimeoutAfterJump = clockSituations.New("saga timed out after a clock was corrected")
+)

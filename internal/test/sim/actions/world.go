@@ -35,6 +35,9 @@ func RunRestores(seed uint64, lines *sim.Lines) sim.Result {
 	return run(seed, restoreSwarm(seed), lines)
 }
 
+// RunClocks runs one seed in which leaders' clocks jump and are corrected.
+func RunClocks(seed uint64, lines *sim.Lines) sim.Result { return run(seed, clockSwarm(seed), lines) }
+
 func newWorld(seed uint64, opt Options, lines *sim.Lines) *world {
 	return &world{
 		World:       sim.NewWorld(seed, 29, lines),
@@ -74,6 +77,7 @@ func (w *world) live() {
 	w.log.elect(0)
 	w.again(w.opt.CrashUs, w.crash)
 	w.again(w.opt.DeposeUs, w.depose)
+	w.again(w.opt.ClockJumpUs, w.jumpClock)
 	w.again(w.opt.SilentUs, func() { sim.Pick(w.Dice, w.services...).hush(10 * second) })
 	w.again(w.opt.DownUs, func() { sim.Pick(w.Dice, w.services...).downUs = w.NowUs() + w.Around(10*second) })
 	w.again(5*second, w.operator)
