@@ -256,6 +256,13 @@ def test_table_without_its_key_is_not_reported_as_missing(endpoints):
             query(url, "ALTER TABLE assent_outcome DROP CONSTRAINT assent_outcome_pkey")
             with pytest.raises(UsageError, match=r"^TABLES_INCOMPLETE.*ADD PRIMARY KEY"):
                 client.run(pytest.fail)
+        service = participant("keyless", SQLAlchemy(engine), endpoints)
+        service.operation(write)
+        with httpx2.Client(transport=httpx2.WSGITransport(service.wsgi()), trust_env=False) as caller:
+            response = caller.get(f"{service.url}/in-doubt")
+        service.stop()
+        assert response.status_code == 503
+        assert response.json()["error"].startswith("TABLES_INCOMPLETE")
         engine.dispose()
 
 

@@ -136,7 +136,10 @@ class Service:
                 log.error("%s cannot serve a call: %s", self._name, TABLES_MISSING)
                 return HTTPError(503, TABLES_MISSING).response
             log.exception("%s cannot serve a call", self._name)
-            return HTTPError(503, "the database is unavailable, see the participant's log").response
+            _, message = server_error(error)
+            if not message.startswith("TABLES_INCOMPLETE"):
+                message = "the database is unavailable, see the participant's log"
+            return HTTPError(503, message).response
 
     def is_external(self, request: Request) -> bool:
         """Whether the call runs an external action or its undo."""
