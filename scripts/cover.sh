@@ -2,16 +2,21 @@
 # Runs tests, prints the statement coverage of each part of the product, and writes bin/cover.out and bin/cover.html.
 # A statement counts whichever package's test runs it, because many tests live in internal/test. Child processes do not count.
 #
-#   scripts/cover.sh TEST_ARGUMENT...
+#   [TAGS=integration] scripts/cover.sh PACKAGE...
 set -euo pipefail
 cd "$(dirname "$0")/.."
 go=${GO:-go}
+if [ $# -eq 0 ]; then
+	echo 'PKG matches no package whose tests run the product in their own process' >&2
+	exit 2
+fi
 
 product=$("$go" list . ./{cmd,discovery,participant}/... ./internal/{agent,config,core,declare,listen,node,protocol,sdk,text}/... | paste -sd, -)
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 "$go" run ./scripts/tiers run "$dir/timings" \
-	"$go" test -vet=off -count=1 -json -parallel 4 -timeout 60m -coverpkg "$product" -coverprofile "$dir/profile" "$@"
+	"$go" test -vet=off -count=1 -json -parallel 4 -timeout 60m -tags "${TAGS:-}" -coverpkg "$product" -coverprofile "$dir/profile" "$@" \
+	2> >(grep -v '^warning: no packages being tested depend on' >&2)
 
 # A line of the profile is "FILE:RANGE STATEMENTS HITS". Each test binary reports every block that it links.
 mkdir -p bin
