@@ -21,3 +21,12 @@ func TestStatusURLIsBlamedUnlessAnotherProgramResponds(t *testing.T) {
 		}
 	}
 }
+
+func TestBadCertificateOfTheStatusURLIsTheCause(t *testing.T) {
+	status := Failed(failure.BadCertificate, "x509: certificate signed by unknown authority")
+	for _, first := range []Result{{Kind: Contradicts, Outcome: OutcomeUnknown}, Failed(failure.Other, "status 409")} {
+		if r := Settled(Commit, &first, &status); r.Cause != failure.BadCertificate {
+			t.Errorf("after %+v: result = %+v, want a bad certificate", first, r)
+		}
+	}
+}

@@ -95,6 +95,9 @@ func Settled(p Phase, doubtful, word *Result) Result {
 			r = Finished(p, word.Outcome)
 		}
 	}
+	if word.Cause == failure.BadCertificate && (r.Cause == "" || r.Cause == failure.Other) {
+		r.Cause = word.Cause
+	}
 	// Another program at the service's address would respond with 404 too, and is then the cause.
 	if word.Cause == failure.NotFound && !word.Unavailable && !doubtful.Unavailable {
 		r.BlameStatusURL()

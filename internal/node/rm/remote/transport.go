@@ -2,7 +2,6 @@ package remote
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -242,14 +241,15 @@ func (t *Transport) sendCall(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm
 		!resp.resent && (!c.Phase.IsAction() || c.Identity != "")
 	r.Unclear, r.Resent, r.RetryAfter = Unclear(&r, resp.status), resp.resent, retryAfter(resp.header)
 	r.Responded, r.Identity = true, resp.identity
-	if r.Kind == rm.Indefinite {
-		r.Cause = cmp.Or(statusCauses[resp.status], r.Cause)
+	switch {
+	case r.Kind != rm.Indefinite:
+	case resp.status == http.StatusTooManyRequests:
+		r.Cause = failure.RateLimited
+	case resp.status == http.StatusNotFound && c.Phase == rm.Status:
+		r.Cause = failure.NotFound
 	}
 	return r
 }
-
-// statusCauses has the statuses that determine the cause of a failure, whatever the body says.
-var statusCauses = map[int]failure.Cause{http.StatusTooManyRequests: failure.RateLimited, http.StatusNotFound: failure.NotFound}
 
 // withoutResponse returns the result of a call to which no peer has responded. sent is false if it certainly was not sent.
 func (t *Transport) withoutResponse(a *queue.Attempt, c *rm.Call, err error, sent bool, hidden secrets) (r rm.Result) {
