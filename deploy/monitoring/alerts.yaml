@@ -387,6 +387,18 @@ groups:
           summary: "{{ $labels.instance }} is rejecting new transactions because its disk is almost full"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentdisklow
 
+      # Nodes are scraped at different moments, so each clock is first compared with the time of its scrape.
+      - alert: AssentClockWrong
+        expr: |
+          max by (job, cluster) (assent_clock_timestamp_seconds - timestamp(assent_clock_timestamp_seconds))
+          - min by (job, cluster) (assent_clock_timestamp_seconds - timestamp(assent_clock_timestamp_seconds)) >= 60
+          or max by (job, cluster) (assent_current_ids_expired_seconds) > 0
+        for: 2m
+        labels: {severity: warning, finding: clock_wrong}
+        annotations:
+          summary: "The nodes' clocks differ, or a shard rejects ids with the current time"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentclockwrong
+
       - alert: AssentMemoryLow
         expr: sum without (kind) (assent_memory_used_bytes{kind!="retained"}) / assent_memory_budget_bytes >= 0.5
         for: 1m

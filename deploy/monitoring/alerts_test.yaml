@@ -358,6 +358,31 @@ tests:
               summary: "a2 is slow to write its log"
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentlogslow
 
+  - name: clocks are wrong
+    interval: 1m
+    input_series:
+      - {series: 'assent_clock_timestamp_seconds{cluster="a", instance="a1"}', values: 0+60x4}
+      - {series: 'assent_clock_timestamp_seconds{cluster="a", instance="a2"}', values: 60+60x3 240}
+      # These clocks agree with each other but not with Prometheus, and one has only an old sample.
+      - {series: 'assent_clock_timestamp_seconds{cluster="b", instance="b1"}', values: 900+60x4}
+      - {series: 'assent_clock_timestamp_seconds{cluster="b", instance="b2"}', values: 900 _x4}
+      - {series: 'assent_current_ids_expired_seconds{cluster="b", instance="b1"}', values: 0x4}
+      - {series: 'assent_current_ids_expired_seconds{cluster="c", instance="c1"}', values: 240-60x4}
+    alert_rule_test:
+      - {alertname: AssentClockWrong, eval_time: 1m, exp_alerts: []}
+      - alertname: AssentClockWrong
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: clock_wrong, severity: warning}
+            exp_annotations:
+              summary: "The nodes' clocks differ, or a shard rejects ids with the current time"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentclockwrong
+          - exp_labels: {cluster: c, finding: clock_wrong, severity: warning}
+            exp_annotations:
+              summary: "The nodes' clocks differ, or a shard rejects ids with the current time"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentclockwrong
+      - {alertname: AssentClockWrong, eval_time: 4m, exp_alerts: []}
+
   - name: a disk fills up
     interval: 1m
     input_series:

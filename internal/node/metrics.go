@@ -68,6 +68,7 @@ func (collector) Describe(ch chan<- *prometheus.Desc) {
 	}
 	describeMemory(ch)
 	describeZones(ch)
+	describeClock(ch)
 	for _, d := range historyDescs {
 		ch <- d
 	}
@@ -127,6 +128,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	collectLatentFaults(ch, &v)
 	collectMemory(ch, v.Memory)
 	c.collectZones(ch)
+	collectClock(ch, &v)
 	collectKeys(ch, v.History)
 	if c.m.history != nil {
 		collectHistory(ch, v.History, c.m.history.Counts())

@@ -22,9 +22,15 @@ import (
 // restorePaused makes a new cluster of one paused node from a backup.
 func restorePaused(t *testing.T, b *wire.Backup, parts [][]byte) *world {
 	t.Helper()
+	return restoreWith(t, b, parts, txn.RestoreOptions{ExpireMs: uint64(time.Now().UnixMilli()), Pause: true})
+}
+
+// restoreWith makes a new cluster of one node from a backup. It sets the cluster and the incarnation in change.
+func restoreWith(t *testing.T, b *wire.Backup, parts [][]byte, change txn.RestoreOptions) *world {
+	t.Helper()
 	w := newWorld(t, uint32(len(parts)))
 	m := w.add("r1")
-	change := txn.RestoreOptions{Incarnation: 2, ExpireMs: uint64(time.Now().UnixMilli()), Pause: true}
+	change.Incarnation = 2
 	if _, err := hex.Decode(change.Cluster[:], []byte(b.Cluster)); err != nil {
 		t.Fatal(err)
 	}

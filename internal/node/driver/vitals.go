@@ -50,6 +50,7 @@ func (d *Driver) AddVitals(v *wire.Vitals) {
 		h := d.Shard(v.Shards[i].Shard)
 		v.Shards[i].Open, v.Shards[i].Hazards = h.Open, h.Hazards
 	}
+	d.addClockVitals(v)
 	v.History = d.archiveStatus()
 	swept := d.SweepReport()
 	v.Orphans, v.OrphanCounts, v.SweepErrors = swept.Orphans, swept.Counts, swept.Errors

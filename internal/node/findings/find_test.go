@@ -41,6 +41,15 @@ func calm() *world {
 	return w
 }
 
+// clocksAhead sets the clocks of the first nodes.
+func clocksAhead(offsets ...time.Duration) func(*world) {
+	return func(w *world) {
+		for i, offset := range offsets {
+			w.vitals[i].Clock = time.Now().Add(offset)
+		}
+	}
+}
+
 func (w *world) Cluster(context.Context) (wire.Cluster, error) {
 	w.asked.Add(1)
 	return w.cluster, w.starting
@@ -381,6 +390,15 @@ var cases = []struct {
 	}},
 	{"no majority", "critical replicas_disagree n1", "the voter that leads the fewest", func(w *world) {
 		w.vitals[0].Shards = []wire.ReplicaVitals{{Leading: true, Disputed: true}}
+	}},
+	{"clocks differ by seconds", "", "", clocksAhead(0, 59*time.Second, 0)},
+	{"older nodes report no clock", "", "", clocksAhead(0)},
+	{"a clock is ahead", "warning clock_wrong n2", "n2's clock is 8 h ahead of n1's", clocksAhead(0, 8*time.Hour-time.Second, 0)},
+	{"a clock is behind", "warning clock_wrong n1", "n1's clock is 10 min behind n3's", clocksAhead(-10*time.Minute, 0, 0)},
+	{"two clocks drift apart", "warning clock_wrong n3", "1 min ahead of n1's", clocksAhead(-25*time.Second, 0, 35*time.Second)},
+	{"only two clocks are known", "warning clock_wrong n1", "on each node's machine", clocksAhead(0, -time.Hour)},
+	{"current ids are expired", "warning clock_wrong", "in 8 h at the earliest", func(w *world) {
+		w.vitals[0].Shards = []wire.ReplicaVitals{{Leading: true, IDsExpiredFor: 8 * time.Hour}}
 	}},
 	{"a voter lags", "warning voter_lagging n3", "transactions may wait until n3 has caught up", func(w *world) {
 		w.cluster.Shards[0].Lagging = []wire.LaggingVoter{{Member: w.cluster.Members[2].ID, Entries: 9000, Lag: 2 * time.Minute}}

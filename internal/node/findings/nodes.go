@@ -22,7 +22,7 @@ func (s *Snapshot) nodeFindings() (all []Finding) {
 		all = slices.Concat(all, s.logSlow(v), diskLow(v), memoryLow(v), s.certificates(v), unusableFiles(v),
 			exposedFiles(v), s.historyFindings(v))
 	}
-	return slices.Concat(all, s.presentedCertificates(), s.backupOld(), s.overload())
+	return slices.Concat(all, s.presentedCertificates(), s.backupOld(), s.overload(), s.clocksDiffer(), s.currentIDsExpired())
 }
 
 func (s *Snapshot) logSlow(v *wire.Vitals) []Finding {

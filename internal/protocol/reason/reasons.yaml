@@ -155,7 +155,7 @@ rejections:
       grpc: INVALID_ARGUMENT
       client: true
       summary: timestamp more than 60 s ahead of the coordinator
-      doc: The id is more than 60 s ahead. Generate one from `metadata.coordinator_time_ms` (Unix milliseconds), and correct your clock.
+      doc: The id is more than 60 s ahead. Generate one from `metadata.coordinator_time_ms` (Unix milliseconds), and check the client's and the nodes' clocks.
     - code: ID_EXPIRED
       http: 410
       grpc: FAILED_PRECONDITION

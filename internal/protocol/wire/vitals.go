@@ -33,6 +33,7 @@ type Vitals struct {
 	// are then zero.
 	Responded bool      `json:"Answered"`
 	Started   time.Time `json:"Started"`
+	Clock     time.Time `json:"Clock,omitzero"` // its wall time when it responded; zero from older versions
 
 	LogWrites    int            `json:"LogWrites"`  // recent synced writes
 	LogLatency   time.Duration  `json:"LogLatency"` // their 99th percentile latency
@@ -98,6 +99,9 @@ type ReplicaVitals struct {
 
 	SetAside bool `json:"SetAside,omitzero"` // the replica has diverged, so it only stores entries and votes
 	Disputed bool `json:"Disputed,omitzero"` // the replica leads, and no majority resolves a difference between the voters' states
+
+	// IDsExpiredFor is the minimum time for which the shard will reject ids from the member's clock. Only a leader sets it.
+	IDsExpiredFor time.Duration `json:"IDsExpiredFor,omitzero"`
 }
 
 // Disk describes the disk that holds the data directory. Sizes are in bytes.
