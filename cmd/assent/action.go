@@ -7,14 +7,13 @@ import (
 	"io"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 	"unicode"
 
 	"github.com/go-json-experiment/json/jsontext"
-	"google.golang.org/genproto/googleapis/rpc/code"
 
+	"github.com/assent-tx/assent/internal/node/rm/protoschema"
 	"github.com/assent-tx/assent/internal/node/server/rest"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
@@ -109,13 +108,11 @@ func (f *actionFlags) actions() (map[string]rest.Action, error) {
 func setStatuses(statuses *[]uint32, list string) error {
 	errForm := errors.New("expected HTTP statuses, such as 402,404, or gRPC codes, such as 9,NOT_FOUND")
 	for text := range strings.FieldsFuncSeq(list, func(r rune) bool { return unicode.IsSpace(r) || strings.ContainsRune(",;[]", r) }) {
-		status, err := strconv.ParseUint(input.Value(text), 10, 32)
-		if named, ok := code.Code_value[strings.ToUpper(input.Value(text))]; ok {
-			status = uint64(named)
-		} else if err != nil {
+		status, ok := protoschema.ParseCode(input.Value(text))
+		if !ok {
 			return errForm
 		}
-		*statuses = append(*statuses, uint32(status))
+		*statuses = append(*statuses, status)
 	}
 	if len(*statuses) == 0 { // the coordinator would treat an empty list as the default
 		return errForm

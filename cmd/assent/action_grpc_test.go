@@ -30,6 +30,7 @@ func TestServicePutRegistersGRPCActions(t *testing.T) {
 	o.says("service put payment --base grpc://payment.invalid", exitRefused, "only the do and the undo")
 
 	o.says(put+descriptors()+" --refused charge=failed_precondition,400", exitOK, a.DoURL, "{result.charge_id}", "refused on [9 400]")
+	o.says(put+descriptors()+" --refused charge=FailedPrecondition --undone charge=codes.NotFound", exitOK, "refused on [9]", "undone on [5]")
 	o.says(put+descriptors(`"order_id"`, `"id"`), exitRefused, "shop.v1.Order.order_id", "only add fields")
 	o.says("service put payment --calls-per-second 5", exitOK, "{result.charge_id}")
 }

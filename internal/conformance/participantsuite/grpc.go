@@ -17,13 +17,24 @@ type grpcAction struct {
 	Do            string   `yaml:"do"`          // package.Service/Method
 	Undo          string   `yaml:"undo"`
 	UndoRequest   string   `yaml:"undo_request"`
-	Refused       []uint32 `yaml:"refused"`
-	Done          []uint32 `yaml:"done"`
-	Undone        []uint32 `yaml:"undone"`
+	Refused       []any    `yaml:"refused"` // numbers or names, as are the next two
+	Done          []any    `yaml:"done"`
+	Undone        []any    `yaml:"undone"`
 	DoneBodies    []string `yaml:"done_bodies"`
 	RefusedBodies []string `yaml:"refused_bodies"`
 	UndoneBodies  []string `yaml:"undone_bodies"`
 	AnyBody       bool     `yaml:"any_body"`
+}
+
+func parseCodes(codes *[]uint32, list []any) error {
+	for _, entry := range list {
+		code, ok := protoschema.ParseCode(fmt.Sprint(entry))
+		if !ok {
+			return fmt.Errorf("action.grpc: %v is not a gRPC code, such as 9 or FAILED_PRECONDITION", entry)
+		}
+		*codes = append(*codes, code)
+	}
+	return nil
 }
 
 // addGRPC makes the target's action a gRPC method, if the target has such a URL. It accepts only what a coordinator would.
@@ -51,8 +62,11 @@ func (f *casesFile) addGRPC(t *contract.Target) error {
 	}
 	a := wire.Action{
 		Name: f.Action.Name, DoURL: urlOf(g.Do), UndoURL: urlOf(g.Undo), Tombstone: f.Action.Undo,
-		Descriptors: descriptors, UndoRequest: g.UndoRequest, Refused: g.Refused, Done: g.Done, Undone: g.Undone,
+		Descriptors: descriptors, UndoRequest: g.UndoRequest,
 		DoneBodies: g.DoneBodies, RefusedBodies: g.RefusedBodies, UndoneBodies: g.UndoneBodies,
+	}
+	if err := errors.Join(parseCodes(&a.Refused, g.Refused), parseCodes(&a.Done, g.Done), parseCodes(&a.Undone, g.Undone)); err != nil {
+		return err
 	}
 	schema, err := protoschema.Accept(&a)
 	if err != nil {
@@ -67,7 +81,7 @@ func (f *casesFile) addGRPC(t *contract.Target) error {
 		}
 	}
 	t.Action.GRPC = &rm.Action{
-		DoURL: a.DoURL, UndoURL: a.UndoURL, Refused: rm.Statuses(g.Refused), Done: rm.Statuses(g.Done), Undone: rm.Statuses(g.Undone),
+		DoURL: a.DoURL, UndoURL: a.UndoURL, Refused: rm.Statuses(a.Refused), Done: rm.Statuses(a.Done), Undone: rm.Statuses(a.Undone),
 		DoneBodies: g.DoneBodies, RefusedBodies: g.RefusedBodies, UndoneBodies: g.UndoneBodies, AnyBody: g.AnyBody,
 		Schema: func() (*protoschema.Schema, error) { return schema, nil },
 	}

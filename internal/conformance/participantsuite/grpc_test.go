@@ -76,7 +76,7 @@ action:
     do: shop.v1.PaymentService/Charge
     undo: shop.v1.PaymentService/Refund
     undo_request: '%s'
-    refused: [9]
+    refused: [FailedPrecondition]
   payloads:
     add: '{"order_id":"${marker}","cents":1}'
     refuse: '{"order_id":"${marker}","card":"expired"}'
@@ -125,7 +125,8 @@ func TestSuiteFindsTheMistakesOfGRPCMethods(t *testing.T) {
 func TestGRPCCasesFileIsCheckedLikeARegistration(t *testing.T) {
 	for want, oldNew := range map[string][]string{
 		`unknown field "crad"`: {`"card"`, `"crad"`},
-		"the code 13":          {"[9]", "[13]"},
+		"the code 13":          {"FailedPrecondition", "13"},
+		"Failed is not a gRPC": {"Precondition", ""},
 		"no method":            {"/Charge", "/Pay"},
 		"descriptors and do":   {" do: ", " # "},
 	} {
