@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"google.golang.org/grpc/codes"
 )
 
 const (
@@ -16,6 +18,11 @@ const (
 	// maxKeptChannels bounds the memory of idle channels, which take about 45 KiB each. Beyond it, a channel is closed
 	// after its last call.
 	maxKeptChannels = 4096
+
+	// A TCP balancer chooses a server only for a new connection. So a channel is retired once it has got nothing but server
+	// errors, at least minServerErrors of them, for minFailingTime. That time also limits the handshakes during an outage.
+	minServerErrors = 3
+	minFailingTime  = time.Second
 )
 
 // channels shares the connections to gRPC servers among calls. It dials on demand, and sends no pings, since servers
@@ -39,6 +46,30 @@ type sharedChannel struct {
 	calls     int
 	retired   bool        // it takes no more calls, and is closed after its last
 	idle      *time.Timer // restarted whenever its last call ends
+
+	serverErrors int       // since the last other response
+	failingSince time.Time // when the first of those errors arrived
+}
+
+// serverErrorCodes are the statuses that another server might not return for the same call.
+var serverErrorCodes = []codes.Code{
+	codes.Unknown, codes.DeadlineExceeded, codes.Unimplemented, codes.Internal, codes.Unavailable, codes.DataLoss,
+}
+
+func (ch *sharedChannel) recordResponse(code codes.Code, now time.Time) {
+	ch.responded = now
+	if !slices.Contains(serverErrorCodes, code) {
+		ch.serverErrors = 0
+		return
+	}
+	if ch.serverErrors == 0 {
+		ch.failingSince = now
+	}
+	ch.serverErrors++
+}
+
+func (ch *sharedChannel) serverFails() bool {
+	return ch.serverErrors >= minServerErrors && ch.responded.Sub(ch.failingSince) >= minFailingTime
 }
 
 // open starts to dial a channel, which the caller must close. The transport's Close also closes it.
@@ -100,7 +131,11 @@ func (s *channels) release(ch *sharedChannel, x *exchange, began time.Time, stal
 	ch.calls--
 	switch {
 	case x.err == nil:
-		ch.responded = time.Now()
+		ch.recordResponse(x.status.Code(), time.Now())
+		if !ch.retired && ch.serverFails() {
+			s.retire(ch)
+			s.suspect(ch, ch.failingSince)
+		}
 	case x.conn == nil, stale:
 		s.retire(ch)
 	case ch.responded.Before(began): // otherwise the server is alive, and only this call was slow
@@ -116,17 +151,17 @@ func (s *channels) release(ch *sharedChannel, x *exchange, began time.Time, stal
 	}
 }
 
-// suspect is pool.suspect for a channel that has been silent since the given time. The machine's other silent channels
-// are retired too, because each of them would cost another timeout. s.mu must be held.
-func (s *channels) suspect(silent *sharedChannel, since time.Time) {
-	machine := silent.conn.raw.RemoteAddr().String()
-	for _, ch := range slices.Clone(s.byHost[silent.key]) {
+// suspect is pool.suspect for a channel that has been silent or failing since the given time. The machine's silent channels
+// are retired too, because each of them would cost as much time again. s.mu must be held.
+func (s *channels) suspect(failed *sharedChannel, since time.Time) {
+	machine := failed.conn.raw.RemoteAddr().String()
+	for _, ch := range slices.Clone(s.byHost[failed.key]) {
 		if !ch.responded.IsZero() && ch.responded.Before(since) && ch.conn.raw.RemoteAddr().String() == machine {
 			s.retire(ch)
 		}
 	}
 	if address, _, err := net.SplitHostPort(machine); err == nil {
-		s.t.pool.names.Avoid(silent.conn.name, address)
+		s.t.pool.names.Avoid(failed.conn.name, address)
 	}
 }
 
