@@ -82,23 +82,25 @@ type pruner struct {
 	kept    map[protoreflect.FullName]bool         // top-level messages, enums and services, and methods
 	files   map[string]protoreflect.FileDescriptor // those with a kept declaration, by path
 	imports map[string][]string                    // for each such file, the paths of the files that it still needs
-
-	anyUser protoreflect.Descriptor // a field or method with the type Any, or nil
+	inError map[protoreflect.FullName]bool         // the Any fields within a response's "error"
 }
 
 // prune returns a descriptor set with only what the action's methods need. Pruning that set again changes nothing.
 func (s *Schema) prune() ([]byte, error) {
-	p := pruner{kept: map[protoreflect.FullName]bool{}, files: map[string]protoreflect.FileDescriptor{}, imports: map[string][]string{}}
-	for _, m := range []protoreflect.MethodDescriptor{s.do, s.undo} {
-		if m != nil {
-			p.kept[m.FullName()] = true
-			p.keep(m, m.Parent())
-			p.keep(m, m.Input())
-			p.keep(m, m.Output())
-		}
+	p := pruner{
+		kept: map[protoreflect.FullName]bool{}, files: map[string]protoreflect.FileDescriptor{},
+		imports: map[string][]string{}, inError: map[protoreflect.FullName]bool{},
 	}
-	if p.anyUser != nil {
-		return nil, fmt.Errorf("%s uses google.protobuf.Any, whose type is not known in advance", p.anyUser.FullName())
+	for _, m := range s.methods() {
+		p.kept[m.FullName()] = true
+		p.keep(m, m.Parent())
+		p.keep(m, m.Input())
+		p.keep(m, m.Output())
+		if errorField := m.Output().Fields().ByName("error"); errorField != nil {
+			for _, f := range anyFields(errorField) {
+				p.inError[f.FullName()] = true
+			}
+		}
 	}
 	var set descriptorpb.FileDescriptorSet
 	for _, path := range slices.Sorted(maps.Keys(p.files)) {
@@ -109,9 +111,6 @@ func (s *Schema) prune() ([]byte, error) {
 
 // keep keeps the top-level declaration that contains d, and all that this declaration uses. user refers to d.
 func (p *pruner) keep(user, d protoreflect.Descriptor) {
-	if d.FullName() == "google.protobuf.Any" {
-		p.anyUser = user
-	}
 	file := d.ParentFile()
 	if from := user.ParentFile().Path(); from != file.Path() {
 		p.imports[from] = append(p.imports[from], file.Path())
@@ -131,7 +130,7 @@ func (p *pruner) keep(user, d protoreflect.Descriptor) {
 
 func (p *pruner) keepFieldTypes(m protoreflect.MessageDescriptor) {
 	for i := range m.Fields().Len() {
-		if f := m.Fields().Get(i); f.Message() != nil {
+		if f := m.Fields().Get(i); f.Message() != nil && !isAny(f.Message()) {
 			p.keep(f, f.Message())
 		} else if f.Enum() != nil {
 			p.keep(f, f.Enum())
@@ -159,6 +158,7 @@ func (p *pruner) file(file protoreflect.FileDescriptor) *descriptorpb.FileDescri
 		service.Method = onlyKept(p, file.Package().Append(protoreflect.Name(service.GetName())), service.GetMethod())
 	}
 	dropExtensions(part.GetMessageType())
+	p.removeAny(part.GetMessageType(), file.Messages())
 	return part
 }
 

@@ -23,6 +23,9 @@ func Accept(a *wire.Action) (*Schema, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := s.checkAny(a); err != nil {
+		return nil, err
+	}
 	pruned, err := s.prune()
 	if len(pruned) > maxDescriptorBytes {
 		err = fmt.Errorf("the types that its methods use have %d bytes; at most %d are allowed", len(pruned), maxDescriptorBytes)
@@ -52,7 +55,7 @@ func (s *Schema) checkBodies(a *wire.Action) error {
 		for i, description := range l.descriptions {
 			if err := checkDescription(description, l.method.Output()); err != nil {
 				return invalid(a, fmt.Sprintf("%s[%d]", l.field, i),
-					"use the names of the .proto file for fields and enum values, and put 64-bit integers in quotes", err)
+					"use the names of the .proto file for fields and enum values, put 64-bit integers in quotes, and name no google.protobuf.Any", err)
 			}
 		}
 	}
@@ -64,7 +67,7 @@ func checkDescription(description string, response protoreflect.MessageDescripto
 	if err != nil {
 		return err
 	}
-	spelled, err := spell(m)
+	spelled, err := spell(m, nil)
 	if err == nil && !wire.BodyMatches(spelled.Body, []string{description}) {
 		return fmt.Errorf("it would never match, because such a response is spelled %s", spelled.Body)
 	}

@@ -3,15 +3,17 @@ package protoschema
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/dynamicpb"
 )
 
-// Response is a method's response as JSON. Its two texts differ only in unset fields, such as an optional bool.
+// Response is a method's response as JSON. Its two texts differ only in unset fields, such as an optional bool,
+// and in omissions.
 type Response struct {
 	// Result is for the client and the undo. It has null for an unset field, so a field is missing only if it was not
-	// registered at the time.
+	// registered at the time, or had no JSON form.
 	Result []byte
 	// Body is for the rules for bodies. An unset scalar has its default value there, as in a generated getter. Otherwise
 	// a server that declines by leaving "success" unset would match no description of a refusal.
@@ -20,40 +22,58 @@ type Response struct {
 	NoError bool
 }
 
-// DoResponse decodes the response of the do.
-func (s *Schema) DoResponse(encoded []byte) (Response, error) { return decode(encoded, s.do.Output()) }
+// DoResponse decodes the response of the do. With an error there is no Result, but there may still be a Body.
+func (s *Schema) DoResponse(encoded []byte) (Response, error) {
+	return decode(encoded, s.do.Output(), s.doBodies, s.references())
+}
 
 // UndoResponse decodes the response of the undo.
 func (s *Schema) UndoResponse(encoded []byte) (Response, error) {
-	return decode(encoded, s.undo.Output())
+	return decode(encoded, s.undo.Output(), s.undoBodies, nil)
 }
 
-func decode(encoded []byte, d protoreflect.MessageDescriptor) (r Response, err error) {
+// decode omits the values that have no JSON form. It fails if one of the descriptions or references uses such a value.
+func decode(encoded []byte, d protoreflect.MessageDescriptor, descriptions []string, references []reference) (Response, error) {
 	if err := checkSize("the response", encoded); err != nil {
-		return r, err
+		return Response{}, err
+	}
+	notValid := func(why error) error {
+		return fmt.Errorf("the response is not a valid %s: %w", d.FullName(), plain(why))
 	}
 	m := dynamicpb.NewMessage(d)
-	if err = fromWire.Unmarshal(encoded, m); err == nil {
-		r, err = spell(m)
+	if err := fromWire.Unmarshal(encoded, m); err != nil {
+		return Response{}, notValid(err)
 	}
-	if err != nil {
-		return Response{}, fmt.Errorf("the response is not a valid %s: %w", d.FullName(), plain(err))
+	r, why := spell(m, nil)
+	if why == nil {
+		return r, nil
+	}
+	omitted := omit(m)
+	r, err := spell(m, omitted)
+	switch {
+	case err != nil, isWellKnown(d), slices.ContainsFunc(descriptions, omitted.affectDescription):
+		return Response{}, notValid(why)
+	case slices.ContainsFunc(references, omitted.affectReference):
+		r.Result = nil
+		return r, notValid(why)
 	}
 	return r, nil
 }
 
 // spell converts a response to JSON. It modifies m.
-func spell(m *dynamicpb.Message) (r Response, err error) {
-	if f := m.Descriptor().Fields().ByName("error"); f != nil {
-		r.NoError = !m.Has(f) || m.Get(f).Equal(m.NewField(f))
+func spell(m *dynamicpb.Message, omitted omissions) (r Response, err error) {
+	d := m.Descriptor()
+	if f := d.Fields().ByName("error"); f != nil {
+		_, hadValue := omitted["error"]
+		r.NoError = !hadValue && (!m.Has(f) || m.Get(f).Equal(m.NewField(f)))
 	}
 	r.Result, err = toJSON.Marshal(m)
 	r.Body = r.Result
-	if err != nil || !fillDefaults(m) {
+	if err != nil || !fillDefaults(m) && len(omitted) == 0 {
 		return r, err
 	}
 	r.Body, err = toJSON.Marshal(m)
-	r.Result, r.Body = withNulls(r.Result, m.Descriptor()), withNulls(r.Body, m.Descriptor())
+	r.Result, r.Body = withNulls(r.Result, d, omitted, ""), withNulls(r.Body, d, omitted, omittedValue)
 	return r, err
 }
 
@@ -73,9 +93,9 @@ func fillDefaults(m protoreflect.Message) (anyUnset bool) {
 	return anyUnset
 }
 
-// withNulls adds the omitted fields to the JSON of a message. The library's own option for that leaves out optional
-// fields and oneofs.
-func withNulls(text []byte, d protoreflect.MessageDescriptor) []byte {
+// withNulls adds the unset fields to the JSON of a message. The library's own option for that leaves out optional
+// fields and oneofs. An omitted field gets the placeholder, or is removed if the placeholder is empty.
+func withNulls(text []byte, d protoreflect.MessageDescriptor, omitted omissions, placeholder string) []byte {
 	var members map[string]json.RawMessage
 	if isWellKnown(d) || json.Unmarshal(text, &members) != nil {
 		return text
@@ -84,13 +104,16 @@ func withNulls(text []byte, d protoreflect.MessageDescriptor) []byte {
 	for i := range d.Fields().Len() {
 		f := d.Fields().Get(i)
 		value := members[f.TextName()]
-		switch {
-		case value == nil && nullIsAValue(f):
-			continue
-		case value == nil:
+		switch within, affected := omitted[f.TextName()]; {
+		case affected && within == nil:
+			value = []byte(placeholder)
+		case value == nil && !nullIsAValue(f):
 			value = []byte("null")
 		case isObject(f):
-			value = withNulls(value, f.Message())
+			value = withNulls(value, f.Message(), within, placeholder)
+		}
+		if len(value) == 0 {
+			continue
 		}
 		if len(out) > 1 {
 			out = append(out, ',')

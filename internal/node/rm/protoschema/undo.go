@@ -157,9 +157,16 @@ func typeOf(f protoreflect.FieldDescriptor) string {
 	return name
 }
 
+func (s *Schema) references() []reference {
+	if s.template == nil {
+		return nil
+	}
+	return s.template.references
+}
+
 // needsResult reports whether the undo's request refers to the do's response.
 func (s *Schema) needsResult() bool {
-	return s.template != nil && slices.ContainsFunc(s.template.references, func(r reference) bool { return r.fromResult })
+	return slices.ContainsFunc(s.references(), func(r reference) bool { return r.fromResult })
 }
 
 // UndoRequest returns the encoded request of the undo. result is empty if the do's response is unknown. If a value is
@@ -186,7 +193,7 @@ func (s *Schema) UndoRequest(payload, result []byte) ([]byte, error) {
 		if !r.fromResult {
 			r.copy(out.ProtoReflect(), request)
 		} else if f := r.unstoredField(result); f != nil {
-			return nil, fmt.Errorf("undo_request refers to %s, which was added after this result was stored", f.FullName())
+			return nil, fmt.Errorf("undo_request refers to %s, which had no JSON form or was added after this result was stored", f.FullName())
 		} else {
 			r.copy(out.ProtoReflect(), response)
 		}
@@ -194,8 +201,7 @@ func (s *Schema) UndoRequest(payload, result []byte) ([]byte, error) {
 	return toWire.Marshal(out)
 }
 
-// unstoredField returns the field on the reference's path that was not yet registered when a result was stored, or nil.
-// See Response.Result.
+// unstoredField returns the field on the reference's path that a stored result lacks, or nil. See Response.Result.
 func (r reference) unstoredField(result []byte) protoreflect.FieldDescriptor {
 	for _, f := range r.path {
 		var members map[string]json.RawMessage
