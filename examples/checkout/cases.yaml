@@ -6,7 +6,7 @@ action:
     do: shop.Payment/Charge
     undo: shop.Payment/Refund
     undo_request: '{"charge_id":"{result.charge_id}","cents":"{payload.cents}"}'
-    refused: [9]
+    refused: [FAILED_PRECONDITION]
   payloads:
     add: '{"order":"${marker}","card_token":"tok_1","cents":1}'
     refuse: '{"order":"${marker}","card_token":"expired","cents":1}'

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -19,6 +20,14 @@ func TestGRPCErrorsHaveTheirOwnRemedies(t *testing.T) {
 		if remedies := remediesFor(&wire.Service{}, "", lastError); len(remedies) == 0 || !strings.Contains(remedies[0].Advice+remedies[0].Command, want) {
 			t.Errorf("%s: got %+v, want %q", lastError, remedies, want)
 		}
+	}
+}
+
+func TestAlreadyExistsIsDoneOnlyForUniqueNames(t *testing.T) {
+	got := remediesFor(&wire.Service{}, failure.CodeUnlisted, "")
+	if len(got) != 2 || !strings.Contains(got[0].Advice, "--refused. Do so for ALREADY_EXISTS") ||
+		!strings.Contains(got[1].Advice, "unique to the transaction") {
+		t.Errorf("%+v", got)
 	}
 }
 

@@ -48,8 +48,15 @@ func remediesFor(v *wire.Service, cause failure.Cause, lastError string) []Remed
 		return wake("That response body means success", "Describe it in the action's registration, with --done-body or --undone-body.")
 	case failure.CodeUnlisted:
 		return []Remedy{
-			{Case: "That code means that nothing was done", Advice: "Add the code to the action's --refused. A message cannot refuse."},
-			{Case: "That code means that an earlier attempt succeeded", Advice: "Add the code to the action's --done."},
+			{
+				Case:   "That code means that nothing was done",
+				Advice: "Add the code to the action's --refused. Do so for ALREADY_EXISTS if anyone else may use the name. A message cannot refuse.",
+			},
+			{
+				Case: "Only an earlier attempt of the same call can cause that code",
+				Advice: "Add the code to the action's --done. For ALREADY_EXISTS, the name must be unique to the transaction, " +
+					"or an undo deletes someone else's work.",
+			},
 		}
 	case failure.ErrorInMessage:
 		return advise("That response means success", "Describe a success with --done-body or --undone-body.")
