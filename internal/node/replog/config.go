@@ -184,6 +184,10 @@ func (c *Config) withDefaults() (Config, error) {
 	return d, nil
 }
 
+func (c *Config) electionTimeout() time.Duration {
+	return time.Duration(c.ElectionTimeoutMs) * time.Millisecond
+}
+
 func validNodeID(s string) bool {
 	if len(s) < 1 || len(s) > maxNodeIDChars {
 		return false

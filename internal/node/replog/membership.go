@@ -28,9 +28,7 @@ func (g *group) campaignIfAlone() {
 // with a TimeoutNow message would depose a leader that was elected in the meantime, and leave that leader's pending
 // appends with an unknown outcome.
 func (g *group) campaignNow() {
-	rc := g.raft.ReloadableConfig()
-	rc.HeartbeatTimeout -= electionSlack
-	if err := g.raft.ReloadConfig(rc); err != nil {
+	if err := g.reload(func(rc *raft.ReloadableConfig) { rc.HeartbeatTimeout -= electionSlack }); err != nil {
 		g.log.cfg.Logger.Error("failed to start an election", "shard", g.shard, "error", err)
 	}
 }

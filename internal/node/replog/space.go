@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/hashicorp/raft"
 )
 
 // The log normally uses more disk space than it needs. The database preallocates WAL files and keeps old WAL files for
@@ -112,11 +113,7 @@ func (g *group) truncateLog(trailing uint64) error {
 
 // setTrailing sets how many entries stay in the log when a snapshot truncates it.
 func (g *group) setTrailing(entries uint64) error {
-	g.reloadMu.Lock()
-	defer g.reloadMu.Unlock()
-	rc := g.raft.ReloadableConfig()
-	rc.TrailingLogs = entries
-	return g.raft.ReloadConfig(rc)
+	return g.reload(func(rc *raft.ReloadableConfig) { rc.TrailingLogs = entries })
 }
 
 // flush writes the memtables to disk and starts a new WAL file.

@@ -142,7 +142,7 @@ func TestLeadershipTransferSkipsStaleConnections(t *testing.T) {
 func TestWithheldSnapshotIsNotSent(t *testing.T) {
 	l := &Log{cfg: Config{WithholdsSnapshots: func(shard uint32) bool { return shard == 1 }}}
 	for shard, want := range []bool{false, true} {
-		sender := l.newTransport(uint32(shard), nil)
+		sender := l.newTransport(uint32(shard), nil, nil)
 		err := sender.InstallSnapshot("b", "b", &raft.InstallSnapshotRequest{}, &raft.InstallSnapshotResponse{}, nil)
 		if errors.Is(err, errSnapshotWithheld) != want {
 			t.Errorf("shard %d: %v", shard, err)
