@@ -21,9 +21,13 @@ import (
 // started, the replicated member table, and this node's flags. The table is also saved to a file for the
 // next start.
 type addressBook struct {
+	// updateMu guards this block and the files, and is taken before mu. Every dial needs mu, so mu is not held during a sync.
+	updateMu    sync.Mutex
+	dir         string // where the table is saved; if empty, nothing is saved
+	saved       bool   // the files on disk have the current contents of table
+	replaceFile func(dir, name string, content []byte) error
+
 	mu         sync.Mutex
-	dir        string // where the table is saved; if empty, nothing is saved
-	saved      bool   // the files on disk have the current contents of table
 	table      map[string]*txn.Member
 	static     map[string]string          // from flags, by node name
 	advertised map[string]memberAddresses // advertised addresses, by member id
@@ -41,9 +45,12 @@ const (
 // OpenAddressBook loads the member table that this node saved before its restart. static maps node names to the addresses
 // given in flags.
 func (c *Cluster) OpenAddressBook(dir string, static map[string]string) error {
+	c.addresses.updateMu.Lock()
+	defer c.addresses.updateMu.Unlock()
 	c.addresses.mu.Lock()
 	defer c.addresses.mu.Unlock()
 	c.addresses.dir, c.addresses.static = dir, static
+	c.addresses.replaceFile = replog.ReplaceFile
 	for _, name := range []string{MembersFile, membersCopy} {
 		list, err := readMembers(filepath.Join(dir, name))
 		switch {
@@ -94,6 +101,27 @@ func (b *addressBook) put(list []*txn.Member) {
 // at least as recent as the table, and replaces the table. Otherwise the two are merged: no member is dropped, and the
 // more recent entry for each member wins.
 func (b *addressBook) update(list []*txn.Member, whole bool) error {
+	b.updateMu.Lock()
+	defer b.updateMu.Unlock()
+	if changed := b.apply(list, whole); b.dir == "" || b.saved && !changed {
+		return nil
+	}
+	b.saved = false
+	content, err := json.MarshalIndent(b.all(), "", " ")
+	if err != nil {
+		return err
+	}
+	for _, name := range []string{MembersFile, membersCopy} {
+		if err := b.replaceFile(b.dir, name, content); err != nil {
+			return err
+		}
+	}
+	b.saved = true
+	return nil
+}
+
+// apply is the part of update that changes the table in memory.
+func (b *addressBook) apply(list []*txn.Member, whole bool) (changed bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	old := b.table
@@ -105,22 +133,7 @@ func (b *addressBook) update(list []*txn.Member, whole bool) error {
 			}
 		}
 	}
-	same := func(a, b *txn.Member) bool { return *a == *b }
-	if b.dir == "" || b.saved && maps.EqualFunc(old, b.table, same) {
-		return nil
-	}
-	b.saved = false
-	content, err := json.MarshalIndent(b.sorted(), "", " ")
-	if err != nil {
-		return err
-	}
-	for _, name := range []string{MembersFile, membersCopy} {
-		if err := replog.ReplaceFile(b.dir, name, content); err != nil {
-			return err
-		}
-	}
-	b.saved = true
-	return nil
+	return !maps.EqualFunc(old, b.table, func(a, b *txn.Member) bool { return *a == *b })
 }
 
 func (b *addressBook) sorted() []*txn.Member {
