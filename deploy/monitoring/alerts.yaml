@@ -359,12 +359,12 @@ groups:
           summary: "Node {{ $labels.node }} is far behind its leader"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentvoterlagging
 
-      # With few writes, the p99 is a single outlier, so 100 ms applies only to busy nodes. A disk that takes
-      # seconds completes few writes, so 1 s applies to all.
+      # With few writes, the p99 is a single outlier, so 100 ms applies only to busy nodes, and 1 s to all. A slower
+      # disk completes fewer writes, so each 100 ms of writing counts as one more.
       - alert: AssentLogSlow
         expr: |
           histogram_quantile(0.99, rate(assent_append_seconds_bucket[2m])) > 0.1
-            and rate(assent_append_seconds_count[2m]) * 60 >= 100
+            and (rate(assent_append_seconds_count[2m]) + rate(assent_append_seconds_sum[2m]) / 0.1) * 60 >= 100
           or histogram_quantile(0.99, rate(assent_append_seconds_bucket[2m])) > 1
         for: 5m
         labels: {severity: warning, finding: log_slow}

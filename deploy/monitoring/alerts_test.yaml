@@ -332,18 +332,28 @@ tests:
       - {series: 'assent_append_seconds_bucket{cluster="a", instance="a1", le="0.256"}', values: 0+600x8}
       - {series: 'assent_append_seconds_bucket{cluster="a", instance="a1", le="+Inf"}', values: 0+600x8}
       - {series: 'assent_append_seconds_count{cluster="a", instance="a1"}', values: 0+600x8}
+      - {series: 'assent_append_seconds_sum{cluster="a", instance="a1"}', values: 0+120x8}
       - {series: 'assent_append_seconds_bucket{cluster="a", instance="a2", le="1.024"}', values: 0x8}
       - {series: 'assent_append_seconds_bucket{cluster="a", instance="a2", le="2.048"}', values: 0+20x8}
       - {series: 'assent_append_seconds_bucket{cluster="a", instance="a2", le="+Inf"}', values: 0+20x8}
       - {series: 'assent_append_seconds_count{cluster="a", instance="a2"}', values: 0+20x8}
+      - {series: 'assent_append_seconds_sum{cluster="a", instance="a2"}', values: 0+30x8}
+      # Too slow to complete 100 writes a minute.
+      - {series: 'assent_append_seconds_bucket{cluster="a", instance="a3", le="0.256"}', values: 0x8}
+      - {series: 'assent_append_seconds_bucket{cluster="a", instance="a3", le="0.512"}', values: 0+60x8}
+      - {series: 'assent_append_seconds_bucket{cluster="a", instance="a3", le="+Inf"}', values: 0+60x8}
+      - {series: 'assent_append_seconds_count{cluster="a", instance="a3"}', values: 0+60x8}
+      - {series: 'assent_append_seconds_sum{cluster="a", instance="a3"}', values: 0+27x8}
       - {series: 'assent_append_seconds_bucket{cluster="b", instance="b1", le="0.032"}', values: 0x8}
       - {series: 'assent_append_seconds_bucket{cluster="b", instance="b1", le="0.064"}', values: 0+600x8}
       - {series: 'assent_append_seconds_bucket{cluster="b", instance="b1", le="+Inf"}', values: 0+600x8}
       - {series: 'assent_append_seconds_count{cluster="b", instance="b1"}', values: 0+600x8}
+      - {series: 'assent_append_seconds_sum{cluster="b", instance="b1"}', values: 0+30x8}
       - {series: 'assent_append_seconds_bucket{cluster="b", instance="b2", le="0.128"}', values: 0x8}
       - {series: 'assent_append_seconds_bucket{cluster="b", instance="b2", le="0.256"}', values: 0+20x8}
       - {series: 'assent_append_seconds_bucket{cluster="b", instance="b2", le="+Inf"}', values: 0+20x8}
       - {series: 'assent_append_seconds_count{cluster="b", instance="b2"}', values: 0+20x8}
+      - {series: 'assent_append_seconds_sum{cluster="b", instance="b2"}', values: 0+4x8}
     alert_rule_test:
       - {alertname: AssentLogSlow, eval_time: 4m, exp_alerts: []}
       - alertname: AssentLogSlow
@@ -356,6 +366,10 @@ tests:
           - exp_labels: {cluster: a, finding: log_slow, severity: warning, instance: a2}
             exp_annotations:
               summary: "a2 is slow to write its log"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentlogslow
+          - exp_labels: {cluster: a, finding: log_slow, severity: warning, instance: a3}
+            exp_annotations:
+              summary: "a3 is slow to write its log"
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentlogslow
 
   - name: clocks are wrong

@@ -73,3 +73,14 @@ func percentile99(counts map[time.Duration]int) (took time.Duration, total int) 
 	}
 	return took, total
 }
+
+// addLogWrites summarizes the counted durations of log writes in v.
+func addLogWrites(v *wire.Vitals, counts map[time.Duration]int) {
+	v.LogLatency, v.LogWrites = percentile99(counts)
+	for took, n := range counts {
+		v.LogWriteTime += took * time.Duration(n)
+		if took > wire.SlowLogWrite {
+			v.SlowLogWrites += n
+		}
+	}
+}

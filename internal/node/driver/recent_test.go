@@ -27,3 +27,11 @@ func TestRecentSamplesExpireAndAreBounded(t *testing.T) {
 		t.Errorf("%d are counted", n)
 	}
 }
+
+func TestLogWritesAreSummarized(t *testing.T) {
+	var v wire.Vitals
+	addLogWrites(&v, map[time.Duration]int{100 * time.Millisecond: 10, time.Second: 3})
+	if v.LogWrites != 13 || v.SlowLogWrites != 3 || v.LogLatency != time.Second || v.LogWriteTime != 4*time.Second {
+		t.Errorf("%d writes, %d slow, p99 %v, total %v", v.LogWrites, v.SlowLogWrites, v.LogLatency, v.LogWriteTime)
+	}
+}

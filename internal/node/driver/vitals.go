@@ -68,7 +68,7 @@ func (d *Driver) AddVitals(v *wire.Vitals) {
 		return
 	}
 	l, known := &d.metrics.recent, d.registry.Load()
-	v.LogLatency, v.LogWrites = percentile99(l.writes.counts(l.now()))
+	addLogWrites(v, l.writes.counts(l.now()))
 	v.Rejections, v.NoKeys = l.rejections.counts(l.now()), l.noKeys.counts(l.now())
 	for o, n := range l.overloads.counts(l.now()) {
 		o.Rejected = n

@@ -81,14 +81,35 @@ func (s *Snapshot) noLeader(down []string) Finding {
 			Case:   "They are running",
 			Advice: "Check the network between them. " + s.Cluster.Node + " may be the one that is cut off, so query another node too.",
 		},
-		{
+	}
+	if slices.ContainsFunc(s.Cluster.Shards, s.mayLackQuorum) {
+		f.Remedies = append(f.Remedies, Remedy{
 			Case:    "A majority is permanently gone",
 			Advice:  "Stop the other nodes, salvage a backup from their data, and restore it. If they lack a shard, restore an ordinary backup.",
 			Command: "assent backup --data DIR --out FILE",
-		},
+		})
+	} else {
+		f.Remedies = append(f.Remedies, Remedy{
+			Case:   "Their disks are slow",
+			Advice: "An election waits for several writes, and can take a minute. Keep the nodes running, and move other work off their disks.",
+		})
 	}
 	return f
 }
+
+// mayLackQuorum reports whether a shard has no leader, and no majority of voters that are known to be running.
+func (s *Snapshot) mayLackQuorum(r wire.ShardReplicas) bool {
+	running := 0
+	for _, voter := range r.Voters {
+		if v := s.vitalsOf(voter); isRunning(&v) {
+			running++
+		}
+	}
+	return leaderless(r) && running <= len(r.Voters)/2
+}
+
+// isRunning reports whether a node has responded, and its replicas are intact.
+func isRunning(v *wire.Vitals) bool { return v.Responded && !v.DirectoryGone && !v.Diverged }
 
 func (s *Snapshot) nodeDown(m *wire.Member) Finding {
 	target := s.nodeArgument(m.ID, m.Name)

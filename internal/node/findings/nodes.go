@@ -1,7 +1,6 @@
 package findings
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
@@ -9,9 +8,7 @@ import (
 )
 
 const (
-	slowLog      = 100 * time.Millisecond
-	minWrites    = 100 // with fewer writes, a single outlier sets the 99th percentile
-	diskReserve  = 2   // warn below this multiple of the free space at which a node rejects work
+	diskReserve  = 2 // warn below this multiple of the free space at which a node rejects work
 	maxBackupAge = 2 * day
 )
 
@@ -23,32 +20,6 @@ func (s *Snapshot) nodeFindings() (all []Finding) {
 			exposedFiles(v), s.historyFindings(v))
 	}
 	return slices.Concat(all, s.presentedCertificates(), s.backupOld(), s.overload(), s.clocksDiffer(), s.currentIDsExpired())
-}
-
-func (s *Snapshot) logSlow(v *wire.Vitals) []Finding {
-	// Do not require minWrites if the latency is extreme: a disk that takes seconds completes few writes.
-	if v.LogLatency <= slowLog || v.LogWrites < minWrites && v.LogLatency <= 10*slowLog {
-		return nil
-	}
-	f := Finding{
-		Kind: LogSlow, Severity: Warning, Subject: v.Name,
-		Cause:       fmt.Sprintf("Node %s takes up to %d ms to write its log", v.Name, v.LogLatency.Milliseconds()),
-		Affected:    []Affected{{Text: "Transactions that wait for its disk take longer, and hold their locks longer."}},
-		NotAffected: "No decision is lost.",
-		Outlook:     "This clears once the disk keeps up again.",
-		Remedies:    []Remedy{{Case: "The disk is busy", Advice: "Move other work off it, or give the node a faster one."}},
-	}
-	if len(s.Cluster.Members) > 1 {
-		node := s.nodeArgument(v.Member, v.Name)
-		f.Remedies = append(f.Remedies, Remedy{
-			Case:    "Other nodes are faster",
-			Advice:  "Move leadership to them.",
-			Command: "assent cluster drain " + node,
-			Action:  Drain,
-			Target:  node,
-		})
-	}
-	return []Finding{f}
 }
 
 func diskLow(v *wire.Vitals) []Finding {

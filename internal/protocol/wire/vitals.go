@@ -6,6 +6,9 @@ import "time"
 // and all of it.
 const RecentWindow = time.Minute
 
+// SlowLogWrite is the duration above which a synced write to the log counts as slow.
+const SlowLogWrite = 100 * time.Millisecond
+
 // AcceptDivergedCommand begins the way back for a shard in which every replica is set aside, and AcceptDivergedHint describes it.
 const (
 	AcceptDivergedCommand = "assent backup --data DIR --accept-diverged --out FILE"
@@ -44,6 +47,9 @@ type Vitals struct {
 	// recent API rejections at a limit, by reason: OVERLOADED, OUTBOX_FULL, TOO_MANY_WAITERS
 	Rejections map[string]int `json:"Refusals"`
 	NoKeys     map[string]int `json:"NoKeys"` // recent operations without keys, by service
+
+	LogWriteTime  time.Duration `json:"LogWriteTime,omitzero"`  // the total duration of LogWrites
+	SlowLogWrites int           `json:"SlowLogWrites,omitzero"` // those of LogWrites that took longer than SlowLogWrite
 
 	Presented []PresentedCertificate `json:"Presented,omitzero"` // earliest first; the list is capped
 
