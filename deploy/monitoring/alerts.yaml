@@ -50,6 +50,14 @@ groups:
           summary: "{{ $labels.service }} responds to {{ $value | humanizePercentage }} of its calls with 429"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentratelimited
 
+      - alert: AssentValidationsSkipped
+        expr: max by (job, cluster, service) (assent_service_unsent_validations) > 0
+        for: 5m
+        labels: {severity: warning, finding: validations_skipped}
+        annotations:
+          summary: "Messages to {{ $labels.service }} are accepted without their validation"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentvalidationsskipped
+
       - alert: AssentOutcomeNotDelivered
         expr: max by (job, cluster, service) (assent_service_in_doubt_age_seconds) >= 60
         for: 1m

@@ -57,6 +57,21 @@ tests:
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentpreparesfailing
       - {alertname: AssentPreparesFailing, eval_time: 3m, exp_alerts: []}
 
+  - name: validations keep being skipped
+    interval: 1m
+    input_series:
+      - {series: 'assent_service_unsent_validations{cluster="a", instance="a1", service="mail"}', values: 3x5 0}
+      - {series: 'assent_service_unsent_validations{cluster="b", instance="b1", service="mail"}', values: 0x4 20 0}
+    alert_rule_test:
+      - alertname: AssentValidationsSkipped
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: validations_skipped, severity: warning, service: mail}
+            exp_annotations:
+              summary: "Messages to mail are accepted without their validation"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentvalidationsskipped
+      - {alertname: AssentValidationsSkipped, eval_time: 6m, exp_alerts: []}
+
   - name: a service keeps responding with 429
     interval: 1m
     input_series:

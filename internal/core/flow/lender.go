@@ -1,6 +1,9 @@
 package flow
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+)
 
 // A service with a declared rate gets its calls at evenly spaced times, called turns. One Lender in the cluster has the
 // schedule of turns, and the Pacer of each node borrows from it:
@@ -24,56 +27,6 @@ const (
 	maxDebtUs = 10_000_000
 )
 
-// Priority orders the calls that wait for the turns of a declared rate. The lowest value goes first.
-type Priority uint8
-
-// The priorities.
-const (
-	Exempt   Priority = iota // the call never waits for a turn
-	ForUndo                  // the first attempt of an undo
-	ForBegun                 // a further call of a transaction that has called the service, or a retry after a 429
-	ForNew                   // new work, messages and all other retries
-)
-
-// WaitingCalls counts the calls that wait for a turn, by priority.
-type WaitingCalls struct {
-	Undos int `json:"undos"`
-	Begun int `json:"begun"`
-	New   int `json:"new"`
-}
-
-func (w *WaitingCalls) of(c Priority) *int {
-	return [...]*int{ForUndo: &w.Undos, ForBegun: &w.Begun, ForNew: &w.New}[c]
-}
-
-func (w WaitingCalls) total() int { return w.Undos + w.Begun + w.New }
-
-// Plus returns the sum of two counts.
-func (w WaitingCalls) Plus(o WaitingCalls) WaitingCalls {
-	return WaitingCalls{w.Undos + o.Undos, w.Begun + o.Begun, w.New + o.New}
-}
-
-// first returns the priority of the call that goes first. Some call must be waiting.
-func (w WaitingCalls) first() Priority {
-	switch {
-	case w.Undos > 0:
-		return ForUndo
-	case w.Begun > 0:
-		return ForBegun
-	}
-	return ForNew
-}
-
-// after returns the calls that still wait after that many turns.
-func (w WaitingCalls) after(turns int) WaitingCalls {
-	for c := ForUndo; c <= ForNew; c++ {
-		served := min(*w.of(c), turns)
-		*w.of(c) -= served
-		turns -= served
-	}
-	return w
-}
-
 // LoanRequest is a node's request for turns. Like Loan, it is sent between nodes, so its times are relative to the moment of sending.
 type LoanRequest struct {
 	Wants WaitingCalls `json:"wants"` // the waiting calls for which the node has no turn yet
@@ -81,6 +34,9 @@ type LoanRequest struct {
 	Charged int `json:"charged"`
 	// BusyUs is how long the node knows all turns to be taken.
 	BusyUs int64 `json:"busy_us"`
+	// BackgroundDebt is the number of further calls that the work needs which the node has started with turns for
+	// background work since its previous request. Those calls go ahead of users, so each cancels one such turn.
+	BackgroundDebt int `json:"background_debt,omitzero"`
 }
 
 // Loan is the response to a LoanRequest.
@@ -88,6 +44,16 @@ type Loan struct {
 	TurnsUs []int64 `json:"turns_us"` // the times of the node's new turns, in order
 	BusyUs  int64   `json:"busy_us"`  // the time of the first turn that no node has yet
 	Others  []int   `json:"others"`   // for each other node that waits, the number of turns that it wants
+
+	// A lender that runs version 0.11 sends neither of these fields.
+	OtherGroups [][]Group        `json:"other_groups,omitempty"` // the WaitingCalls.Groups of each node in Others
+	Background  *BackgroundTurns `json:"background,omitempty"`
+}
+
+// BackgroundTurns says how many turns to offer to background work first, and which work that is in the whole cluster.
+type BackgroundTurns struct {
+	Turns  int    `json:"turns,omitzero"`
+	Cutoff Cutoff `json:"cutoff,omitzero"`
 }
 
 // Lender divides the turns of one service among the nodes. The zero value is ready for use.
@@ -99,6 +65,8 @@ type Lender struct {
 	intervalNs, nextNs int64
 	// borrowers are the nodes that have asked lately. The node that has waited longest for a turn comes first.
 	borrowers []*borrower
+	// untilBackground is the number of calls that precede the next turn for background work.
+	untilBackground int
 }
 
 type borrower struct {
@@ -106,6 +74,9 @@ type borrower struct {
 	requestedUs int64
 	wants       WaitingCalls
 	turnsUs     []int64 // the turns that the node will collect with its next request
+
+	background       BackgroundTurns // describes turnsUs
+	lastBackgroundNs int64           // the time of the node's latest turn for background work
 }
 
 func intervalNs(callsPerSecond float64) int64 {
@@ -122,18 +93,21 @@ func (l *Lender) Lend(nowUs int64, callsPerSecond float64, node string, request 
 		l.nextNs = max(l.nextNs, (nowUs+request.BusyUs)*1000) // the node may have turns that this lender has not lent
 	}
 	l.reschedule(nowUs, intervalNs(callsPerSecond), request.Charged)
+	l.untilBackground = max(l.untilBackground+backgroundEvery*request.BackgroundDebt-request.Charged, 0)
 	asker := l.borrowers[at]
-	asker.requestedUs, asker.wants = nowUs, request.Wants.after(len(asker.turnsUs))
+	asker.requestedUs, asker.wants = nowUs, request.Wants.after(len(asker.turnsUs), asker.background.Turns)
 	l.assign(nowUs)
 
-	loan := Loan{BusyUs: l.nextNs/1000 - nowUs}
+	loan := Loan{BusyUs: l.nextNs/1000 - nowUs, Background: new(asker.background)}
 	for _, turnUs := range asker.turnsUs {
 		loan.TurnsUs = append(loan.TurnsUs, turnUs-nowUs)
 	}
 	asker.turnsUs = asker.turnsUs[:0]
+	asker.background = BackgroundTurns{}
 	for _, b := range l.borrowers {
 		if b != asker && b.wants.total() > 0 {
 			loan.Others = append(loan.Others, b.wants.total())
+			loan.OtherGroups = append(loan.OtherGroups, b.wants.Groups)
 		}
 	}
 	return loan
@@ -153,21 +127,59 @@ func (l *Lender) reschedule(nowUs, intervalNs int64, charged int) {
 // maxBusyUs returns how far ahead the next turn can be.
 func maxBusyUs(intervalUs int64) int64 { return maxDebtUs + 2*intervalUs }
 
-// assign gives out the turns of the next aheadUs, also to the nodes that are not asking at this moment. Each turn goes
-// to the node with the best priority. Nodes with equal priorities alternate.
+// assign gives out the turns of the next aheadUs, also to the nodes that are not asking at this moment.
 func (l *Lender) assign(nowUs int64) {
 	for ; l.nextNs <= (nowUs+aheadUs)*1000; l.nextNs += l.intervalNs {
-		best := -1
-		for i, b := range l.borrowers {
-			if b.wants.total() > 0 && (best < 0 || b.wants.first() < l.borrowers[best].wants.first()) {
-				best = i
-			}
+		var cutoff Cutoff
+		for _, b := range l.borrowers {
+			cutoff = cutoff.merge(b.wants.cutoff())
 		}
-		if best < 0 {
+		at := l.mostUrgent(cutoff)
+		if at < 0 {
 			return
 		}
-		b := l.borrowers[best]
-		b.wants, b.turnsUs = b.wants.after(1), append(b.turnsUs, l.nextNs/1000)
-		l.borrowers = append(slices.Delete(l.borrowers, best, best+1), b)
+		b, forBackground := l.borrowers[at], 0
+		var overtaker *borrower
+		// The turn is marked even if no background work is known, because a node does not report the users' calls that
+		// its borrowed turns cover.
+		if l.untilBackground == 0 && b.wants.first() == ForNew {
+			overtaker = l.nextInBackground(cutoff)
+			b, forBackground = cmp.Or(overtaker, b), 1
+			b.background = BackgroundTurns{b.background.Turns + 1, cutoff}
+			b.lastBackgroundNs = l.nextNs
+			l.untilBackground = backgroundEvery
+		}
+		l.untilBackground = max(l.untilBackground-1, 0)
+		b.wants = b.wants.after(1, forBackground)
+		b.turnsUs = append(b.turnsUs, l.nextNs/1000)
+		if overtaker == nil {
+			l.borrowers = append(slices.Delete(l.borrowers, at, at+1), b)
+		}
 	}
+}
+
+// mostUrgent returns the index of the first node with the best priority, or -1 if no call waits. A node that has only
+// background work comes last.
+func (l *Lender) mostUrgent(cutoff Cutoff) int {
+	at, best := -1, Exempt
+	for i, b := range l.borrowers {
+		priority := b.wants.first()
+		if b.wants.background(cutoff) == b.wants.total() {
+			priority++
+		}
+		if b.wants.total() > 0 && (at < 0 || priority < best) {
+			at, best = i, priority
+		}
+	}
+	return at
+}
+
+// nextInBackground returns the node whose background work has gone longest without a turn, or nil if no node has any.
+func (l *Lender) nextInBackground(cutoff Cutoff) (next *borrower) {
+	for _, b := range l.borrowers {
+		if b.wants.background(cutoff) > 0 && (next == nil || b.lastBackgroundNs < next.lastBackgroundNs) {
+			next = b
+		}
+	}
+	return next
 }

@@ -16,6 +16,10 @@ type Pacer struct {
 	turnsUs        []int64 // the borrowed turns, in order
 	charged        int     // the calls without a turn that the lender has not heard of yet
 
+	background     BackgroundTurns // how many of the next new calls are taken from background work, if any waits
+	backgroundDebt int             // for the next LoanRequest
+	unmarked       int             // the turns from a lender of version 0.11 since the last one for background work
+
 	lastRequest LoanRequest
 	requesting  bool  // a request is on its way
 	unmet       bool  // the latest loan was too small, so the lender keeps assigning turns until the next request
@@ -24,6 +28,7 @@ type Pacer struct {
 	// The latest loan arrived at loanUs. It said that all turns are taken until busyUs, and what the other nodes want.
 	loanUs, busyUs int64
 	others         []int
+	otherGroups    [][]Group
 	// furtherTurns is how many more turns the latest new work needed after its first.
 	furtherTurns int
 
@@ -57,12 +62,29 @@ func (p *Pacer) HasTurn(nowUs int64) bool {
 	return len(p.turnsUs) > 0 && p.turnsUs[0] <= nowUs
 }
 
-// UseTurn gives the turn that HasTurn has just reported to a call.
-func (p *Pacer) UseTurn(c *Call) {
-	p.turnsUs = p.turnsUs[1:]
-	if c.Priority == ForNew {
-		p.furtherTurns = max(c.Turns-1, 0)
+// Offers returns the offers to make for the next turn, in order.
+func (p *Pacer) Offers(waiting WaitingCalls) []Offer {
+	cutoff := waiting.cutoff()
+	offers := []Offer{{Priority: ForUndo}, {Priority: ForBegun}}
+	if p.background.Turns > 0 {
+		offers = append(offers, Offer{ForNew, true, cutoff.merge(p.background.Cutoff)})
 	}
+	return append(offers, Offer{ForNew, false, cutoff}, Offer{ForNew, true, cutoff})
+}
+
+// UseTurn gives the turn that HasTurn has just reported to a call that has taken the offer.
+func (p *Pacer) UseTurn(c *Call, o Offer) {
+	p.turnsUs = p.turnsUs[1:]
+	if c.Priority != ForNew {
+		return
+	}
+	further := max(c.Turns-1, 0)
+	if !o.Background {
+		p.furtherTurns = further
+	} else if p.background.Turns > 0 {
+		p.backgroundDebt += further
+	}
+	p.background.Turns = max(p.background.Turns-1, 0)
 }
 
 // Charge counts calls that were sent without a turn. They put later turns off.
@@ -74,7 +96,7 @@ func (p *Pacer) wants(nowUs int64, waiting WaitingCalls) WaitingCalls {
 	if p.HasTurn(nowUs) {
 		return WaitingCalls{}
 	}
-	return waiting.after(len(p.turnsUs))
+	return waiting.after(len(p.turnsUs), p.background.Turns)
 }
 
 func (p *Pacer) hasNews(nowUs int64, waiting WaitingCalls) bool {
@@ -89,6 +111,7 @@ func (p *Pacer) NextRequest(nowUs int64, waiting WaitingCalls) (request LoanRequ
 		return LoanRequest{}, false
 	}
 	request = LoanRequest{Wants: p.wants(nowUs, waiting), Charged: p.charged, BusyUs: max(p.busyUs-nowUs, 0)}
+	request.BackgroundDebt, p.backgroundDebt = p.backgroundDebt, 0
 	p.lastRequest, p.charged = request, 0
 	if p.own != nil {
 		p.lendToItself(nowUs, request)
@@ -122,9 +145,23 @@ func (p *Pacer) add(nowUs int64, loan Loan) {
 	}
 	slices.Sort(p.turnsUs)
 	p.loanUs, p.busyUs, p.others = nowUs, nowUs+loan.BusyUs, loan.Others
+	p.otherGroups = loan.OtherGroups
+	p.addBackgroundTurns(loan)
 	p.unmet, p.requestAtUs = len(loan.TurnsUs) < p.lastRequest.Wants.total(), nowUs
 	if p.unmet {
 		p.requestAtUs += requestIntervalUs
+	}
+}
+
+func (p *Pacer) addBackgroundTurns(loan Loan) {
+	lent := loan.Background
+	if lent == nil { // the lender runs version 0.11, so the node divides its own turns
+		p.unmarked += len(loan.TurnsUs)
+		lent = &BackgroundTurns{Turns: p.unmarked / backgroundEvery}
+		p.unmarked %= backgroundEvery
+	}
+	if lent.Turns > 0 { // turns that have expired are not saved up
+		p.background = BackgroundTurns{min(p.background.Turns+lent.Turns, len(p.turnsUs)), lent.Cutoff}
 	}
 }
 
@@ -155,30 +192,4 @@ func (p *Pacer) WakeAtUs(nowUs int64, waiting WaitingCalls) (atUs int64) {
 		atUs = requestAtUs
 	}
 	return atUs
-}
-
-// Ahead counts the first calls of transactions that wait in one queue, and the turns that those transactions need in all.
-type Ahead struct{ Calls, Turns int }
-
-// TurnWait is how long new work would wait for its first turn, and the interval between turns. The zero value means that
-// the service has no declared rate.
-type TurnWait struct{ WaitUs, IntervalUs int64 }
-
-// Predict returns the wait of new work that would queue behind ahead. waiting counts all calls that wait at this node,
-// including those ahead.
-func (p *Pacer) Predict(nowUs int64, waiting WaitingCalls, ahead Ahead) TurnWait {
-	// The queue alternates with the node's other new work, and the node alternates with the other nodes.
-	here := ahead.Turns + min(waiting.New-ahead.Calls, ahead.Calls+1)
-	turns := here + waiting.Undos + waiting.Begun
-	elsewhere := 0
-	for _, wanted := range p.others {
-		elsewhere += min(wanted, ahead.Calls+1) * (1 + p.furtherTurns) // their work is taken to be like this node's
-	}
-	// A node without waiting calls requests no turns, so the others have been served since its latest loan.
-	takenUs := max(p.busyUs+int64(elsewhere)*p.intervalUs()-nowUs-aheadUs, 0)
-	rate := p.callsPerSecond
-	if p.own != nil {
-		rate = p.share.of(rate)
-	}
-	return TurnWait{takenUs + int64(turns)*intervalNs(rate)/1000, p.intervalUs()}
 }

@@ -2,6 +2,7 @@ package flow
 
 import (
 	"fmt"
+	"reflect"
 	"slices"
 	"testing"
 )
@@ -35,8 +36,8 @@ func (l *lending) run(seconds float64) {
 	for endUs := l.nowUs + int64(seconds*second); l.nowUs < endUs; l.nowUs += 1000 {
 		for i, n := range l.nodes {
 			for n.waiting.total() > 0 && n.HasTurn(l.nowUs) {
-				n.UseTurn(&Call{})
-				n.waiting, n.startsUs = n.waiting.after(1), append(n.startsUs, l.nowUs)
+				n.UseTurn(&Call{}, Offer{})
+				n.waiting, n.startsUs = n.waiting.after(1, 0), append(n.startsUs, l.nowUs)
 			}
 			switch request, due := n.NextRequest(l.nowUs, n.waiting); {
 			case due && l.lender == nil:
@@ -135,11 +136,11 @@ func TestPacedLaneStartsOnlyTheCallsThatATurnIsOfferedTo(t *testing.T) {
 	if c, _ := l.Next(1); c != commit {
 		t.Errorf("the commit waits behind %+v", c)
 	}
-	if c, ok := l.NextFor(1, ForBegun); ok || l.Wants() != (WaitingCalls{New: 3}) {
+	if c, ok := l.NextFor(1, Offer{Priority: ForBegun}); ok || !reflect.DeepEqual(l.Wants(), WaitingCalls{New: 3}) {
 		t.Errorf("%+v starts, and the lane wants %+v", c, l.Wants())
 	}
-	l.NextFor(1, ForNew)
-	if c, _ := l.NextFor(1, ForNew); c != hanging {
+	l.NextFor(1, Offer{Priority: ForNew})
+	if c, _ := l.NextFor(1, Offer{Priority: ForNew}); c != hanging {
 		t.Errorf("a message that has timed out waits behind %+v", c)
 	}
 }

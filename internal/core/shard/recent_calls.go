@@ -28,6 +28,8 @@ type RecentCalls struct {
 	Calls, RateLimited              int32
 	FailedPrepares, HandledPrepares int32
 	IntermittentUs                  int64
+
+	UnsentValidations, FailedValidations int32
 }
 
 // recentCalls is what a leader remembers about its calls to a service, for findings. It affects no call or decision.
@@ -70,6 +72,8 @@ func (s *Shard) RecentCalls(service string, nowUs int64) (all RecentCalls) {
 			all.RateLimited += slot.RateLimited
 			all.FailedPrepares += slot.FailedPrepares
 			all.HandledPrepares += slot.HandledPrepares
+			all.UnsentValidations += slot.UnsentValidations
+			all.FailedValidations += slot.FailedValidations
 		}
 	}
 	if nowUs-p.recent.lastSilenceUs < recentUs {
@@ -94,6 +98,13 @@ func (c *recentCalls) noteContact(nowUs int64, contact Contact) {
 
 func (c *recentCalls) noteResponse(nowUs int64) {
 	c.heardUs, c.intermittentUs = nowUs, c.lastSilenceUs-c.firstSilenceUs
+}
+
+// noteValidated records that the service responds to validations again.
+func (c *recentCalls) noteValidated() {
+	for i := range c.slots {
+		c.slots[i].FailedValidations = 0
+	}
 }
 
 // callRef identifies one call of this leadership.

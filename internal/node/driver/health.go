@@ -35,6 +35,7 @@ func (d *Driver) addHealth(u *wire.ShardServiceStatus, sh *shard.Shard, at uint3
 	u.Health.Recent = wire.RecentCalls{
 		Calls: int(recent.Calls), RateLimited: int(recent.RateLimited),
 		FailedPrepares: int(recent.FailedPrepares), HandledPrepares: int(recent.HandledPrepares),
+		UnsentValidations: int(recent.UnsentValidations), FailedValidations: int(recent.FailedValidations),
 		Intermittent: time.Duration(recent.IntermittentUs) * time.Microsecond,
 	}
 	if h.PrepareCause == failure.VoteOverdue {

@@ -26,6 +26,8 @@ var (
 		"cause is refusing if our signature or credential is rejected, and silent for any other failure.", "cause")
 	descPreparesFailing = serviceDesc("prepares_failing",
 		"1 if the prepares of ten or more transactions have failed in the last minute, and none got a vote or met a lock conflict; else 0.")
+	descUnsentValidations = serviceDesc("unsent_validations",
+		"Validations that were skipped in the last minute, because they had waited too long for a turn or a call slot.")
 	descRateLimited = serviceDesc("rate_limited_ratio", "Share of the last minute's calls that got a 429; 0 if fewer than ten did.")
 
 	descAwaited      = serviceDesc("waiting_branches", "Branches waiting for a response from the service.")
@@ -96,6 +98,7 @@ func (serviceCollector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- descCleanupRecords
 	ch <- descPreparesFailing
 	ch <- descRateLimited
+	ch <- descUnsentValidations
 }
 
 // Collect implements prometheus.Collector.
@@ -138,7 +141,7 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 		return s.Health.Failures+s.Health.InDoubt+s.Health.Outbox+s.Health.FailingChecks+swept.Counts[s.Name]+disabled[s.Name] == 0 &&
 			unlisted[s.Name].IsZero() &&
 			lost[s.Name]+split[s.Name]+unsafe[s.Name]+exposed[s.Name]+incidents[s.Name]+overdue[s.Name]+starved[s.Name] == 0 &&
-			rowless[s.Name] == 0 && !s.OperationsPending && !s.BrokerUnconfirmed &&
+			rowless[s.Name]+s.Health.Recent.UnsentValidations == 0 && !s.OperationsPending && !s.BrokerUnconfirmed &&
 			n.instanceFailingSince(s.Name).IsZero() && uncleaned[s.Name].IsZero()
 	}
 	if len(services) > maxShownServices {
@@ -183,6 +186,7 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 		}
 		gauge(descPreparesFailing, preparesFailing)
 		gauge(descRateLimited, h.Recent.RateLimitedShare())
+		gauge(descUnsentValidations, float64(h.Recent.UnsentValidations))
 		pending := 0.0
 		if s.OperationsPending {
 			pending = 1

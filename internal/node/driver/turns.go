@@ -17,7 +17,7 @@ import (
 // rateLimiter is implemented by an rm.Caller that keeps to declared rates.
 type rateLimiter interface {
 	SetRate(service string, callsPerSecond float64, lender queue.Lender)
-	TurnWait(service string, acts bool, timeoutMs uint32) flow.TurnWait
+	Forecast(service string, acts bool) flow.Forecast
 }
 
 // TurnRequest is a node's request for turns. It is sent between nodes.
@@ -55,9 +55,9 @@ func (d *Driver) withTurns(demand shard.Demand) shard.Demand {
 			continue
 		}
 		if demand.Turns == nil {
-			demand.Turns = map[shard.Lane]flow.TurnWait{}
+			demand.Turns = map[shard.Lane]flow.Forecast{}
 		}
-		demand.Turns[l] = p.TurnWait(l.Service, l.Action != "", demand.TimeoutMs)
+		demand.Turns[l] = p.Forecast(l.Service, l.Action != "")
 	}
 	return demand
 }

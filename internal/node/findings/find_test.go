@@ -229,6 +229,12 @@ var cases = []struct {
 		w.silent(time.Hour)
 		w.a.Health.InDoubt, w.a.OpenTransactions, w.a.Health.Recent.FailedPrepares = 0, 0, 10
 	}},
+	{"a validation gets no slot", "warning validations_skipped a", "max_in_flight", func(w *world) { w.a.Health.Recent.UnsentValidations = 1 }},
+	{"a validation gets no turn", "warning validations_skipped a", "put a --calls-per-second N", func(w *world) {
+		w.a.CallsPerSecond, w.a.Health.Recent.UnsentValidations = new(5.0), 1
+	}},
+	{"nine validations fail", "", "", func(w *world) { w.a.Health.Recent.FailedValidations = 9 }},
+	{"ten validations fail", "notice validations_skipped a", "validate URL", func(w *world) { w.a.Health.Recent.FailedValidations = 10 }},
 	{"nine 429s", "", "", func(w *world) { w.a.Health.Recent = wire.RecentCalls{Calls: 10, RateLimited: 9} }},
 	{"rare 429s", "notice rate_limited a", "10 of 101 calls", func(w *world) { w.a.Health.Recent = wire.RecentCalls{Calls: 101, RateLimited: 10} }},
 	{"429s between successes", "warning rate_limited a", "put a --calls-per-second N", func(w *world) {

@@ -29,6 +29,12 @@ type RecentCalls struct {
 	PrepareCause  failure.Cause `json:"PrepareCause,omitzero"` // see CauseOf
 	PrepareFailed time.Time     `json:"PrepareFailed,omitzero"`
 
+	// These count the messages that were accepted without their validation. UnsentValidations have waited too long in the
+	// node's queue. FailedValidations got no usable response, or followed one that timed out. A usable response resets
+	// FailedValidations.
+	UnsentValidations int `json:"UnsentValidations,omitzero"`
+	FailedValidations int `json:"FailedValidations,omitzero"`
+
 	// Intermittent is for how long some calls have been getting no response, although later calls got one.
 	Intermittent time.Duration `json:"Intermittent,omitzero"`
 }
@@ -51,6 +57,8 @@ func (r *RecentCalls) add(part *RecentCalls, registered time.Time) {
 	r.Calls += part.Calls
 	r.RateLimited += part.RateLimited
 	r.HandledPrepares += part.HandledPrepares
+	r.UnsentValidations += part.UnsentValidations
+	r.FailedValidations += part.FailedValidations
 	r.Intermittent = max(r.Intermittent, part.Intermittent)
 	if part.PrepareFailed.Before(registered) {
 		return

@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"slices"
 	"time"
 
 	"github.com/assent-tx/assent/internal/core/flow"
@@ -23,7 +24,7 @@ type pacer struct {
 	flow.Pacer
 	service  string
 	lender   Lender
-	nextLane int // index in lanesOf of the lane that gets the next turn, if priorities are equal
+	nextLane flow.Rotation // index in lanesOf of the lane that gets the next turn, if priorities are equal
 	alarm    alarm
 }
 
@@ -59,20 +60,20 @@ func (q *Queue) SetRate(service string, callsPerSecond float64, lender Lender) {
 	}
 }
 
-// TurnWait predicts how long a new transaction would wait for its first turn at a service: for an action if acts is true,
-// and otherwise for a prepare or execute. timeoutMs may be 0 if it is unknown.
-func (q *Queue) TurnWait(service string, acts bool, timeoutMs uint32) flow.TurnWait {
+// Forecast predicts how long new transactions would wait for their first turn at a service: for an action if acts is true,
+// and otherwise for a prepare or execute.
+func (q *Queue) Forecast(service string, acts bool) flow.Forecast {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	p := q.pacers[service]
 	if p == nil {
-		return flow.TurnWait{}
+		return flow.Forecast{}
 	}
-	var ahead flow.Ahead
+	var ahead []flow.Ahead
 	if s := q.services[lane{service: service, acts: acts}]; s != nil {
-		ahead = s.Ahead(timeoutMs)
+		ahead = s.Ahead()
 	}
-	return p.Predict(q.nowUs(), wantsOf(q.lanes(service)), ahead)
+	return p.Forecast(q.nowUs(), wantsOf(q.lanes(service)), ahead)
 }
 
 // lanes returns a service's lanes. Those that are idle are nil. q.mu must be held.
@@ -121,25 +122,27 @@ func (q *Queue) useTurns(nowUs int64, p *pacer, lanes [4]*service) {
 		if !ok {
 			return
 		}
-		if !q.rejectIfLate(j) {
-			q.start(j)
+		if q.rejectIfLate(j) { // the lane keeps its turn, or its expired calls would starve the others in it
+			continue
 		}
+		if j.Priority == flow.ForNew {
+			*p.nextLane.For(j.offer) = slices.Index(lanes[:], j.service) + 1
+		}
+		q.start(j)
 	}
 }
 
 // next removes and returns the call with the best priority. The lanes alternate, so that messages and new work cannot starve
 // each other.
 func (p *pacer) next(nowUs int64, lanes [4]*service) (*job, bool) {
-	for claim := flow.ForUndo; claim <= flow.ForNew; claim++ {
+	for _, offer := range p.Offers(wantsOf(lanes)) {
 		for i := range lanes {
-			at := (p.nextLane + i) % len(lanes)
+			at := (*p.nextLane.For(offer) + i) % len(lanes)
 			if lanes[at] == nil {
 				continue
 			}
-			if j, ok := lanes[at].NextFor(nowUs, claim); ok {
-				if j.Priority == flow.ForNew {
-					p.nextLane = at + 1
-				}
+			if j, ok := lanes[at].NextFor(nowUs, offer); ok {
+				j.offer = offer
 				return j, true
 			}
 		}
@@ -164,7 +167,7 @@ func (q *Queue) borrow(p *pacer, request flow.LoanRequest) {
 func (p *pacer) count(j *job) {
 	switch {
 	case j.Priority != flow.Exempt:
-		p.UseTurn(&j.Call)
+		p.UseTurn(&j.Call, j.offer)
 	case counts(j.call):
 		p.Charge(1)
 	}

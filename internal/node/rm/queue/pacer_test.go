@@ -2,6 +2,7 @@ package queue
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"testing"
@@ -97,7 +98,7 @@ func TestOrderOfTurns(t *testing.T) {
 			case "undo":
 				c.Phase = rm.Undo
 			case "validation":
-				c.Phase = rm.Validate
+				c.Phase, c.TimeLeft = rm.Validate, time.Second
 			}
 			ended.Add(1)
 			q.Call(c, at("http://h"), func(rm.Result) { ended.Done() })
@@ -110,6 +111,35 @@ func TestOrderOfTurns(t *testing.T) {
 		// The validation has missed its second, and is not sent.
 		if want := []string{"undo", "begun", "message", "new", "message", "new"}; !slices.Equal(got, want) {
 			t.Errorf("got %q", got)
+		}
+	})
+}
+
+func TestBackgroundWorkOfAllLanesSharesEveryFifthTurn(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		sent := make(chan string, 120)
+		q := newQueue(t, Config{}, answering(func(_ context.Context, c *rm.Call, _ *rm.Endpoint) rm.Result {
+			sent <- c.Token
+			return well(c)
+		}))
+		q.SetRate("ledger", 1, &ownLender{began: time.Now()})
+		ask(t, q, call(rm.Do), at("http://h")) // takes the first turn, so that all further calls wait
+		<-sent
+		for i, c := range slices.Repeat([]rm.Call{
+			{Token: "user", Phase: rm.Do, TimeLeft: time.Minute, TxnTimeout: time.Minute},
+			{Token: "import", Phase: rm.Do, TimeLeft: time.Hour, TxnTimeout: time.Hour, Background: true},
+			{Token: "retry", Phase: rm.Do, AfterCommit: true, Failures: 1},
+			{Token: "tombstone", Phase: rm.Rollback, Tombstone: true},
+		}, 30) {
+			c.Service, c.Branch = "ledger", uint32(10+i)
+			q.Call(&c, at("http://h"), func(rm.Result) {})
+		}
+		got := map[string]int{}
+		for range 30 {
+			got[receive(t, sent)]++
+		}
+		if !maps.Equal(got, map[string]int{"user": 24, "import": 2, "retry": 2, "tombstone": 2}) {
+			t.Errorf("got %v", got)
 		}
 	})
 }

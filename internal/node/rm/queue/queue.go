@@ -121,6 +121,10 @@ func (q *Queue) Call(c *rm.Call, e rm.Endpoint, done func(rm.Result)) {
 	case !c.Phase.DoesWork() && s.Waiting(j.Class) >= q.cfg.MaxWaitingFinishes:
 		q.reject(j, "too many calls of this service are waiting")
 	default:
+		j.queued = true
+		if c.Watcher != nil {
+			c.Watcher.Queued()
+		}
 		s.Add(j)
 		q.startWaiting(s) // the limit may have been raised, or a reserved slot may be free
 	}
@@ -264,7 +268,7 @@ func (q *Queue) rejectIfLate(j *job) bool {
 		q.reject(j, "waited for "+awaited+" of this service until too little of the timeout was left")
 	case s.stale(q.nowUs(), j):
 		q.reject(j, "waited longer than the prepare timeout for "+awaited+" of this service")
-	case s.pacer != nil && j.call.Phase == rm.Validate && q.nowUs()-j.QueuedUs > flow.ValidationUs:
+	case j.Validates && q.nowUs() > j.DeadlineUs:
 		q.reject(j, "the transaction no longer waits for this validation")
 	default:
 		return false
@@ -278,6 +282,9 @@ func (q *Queue) work(j *job) {
 	defer q.end()
 	next := make(chan *job, 1)
 	for {
+		if j.queued && j.call.Watcher != nil {
+			j.call.Watcher.Sent()
+		}
 		r := q.route(j)
 		j.done(r)
 		var ok bool

@@ -19,6 +19,8 @@ type job struct {
 	sentUs   int64       // when it was sent there; guarded likewise
 	why      string      // set if the call was rejected
 	started  bool        // it has had a slot
+	queued   bool        // it could not start at once
+	offer    flow.Offer  // with which it has taken its turn of a declared rate
 	requests int         // how many requests the attempt has delivered; a status request may follow the call, for example
 	attempt  Attempt     // used while the call is in flight
 }
@@ -88,6 +90,7 @@ func newJob(c *rm.Call, done func(rm.Result), nowUs int64) *job {
 	j := &job{call: c, done: done}
 	j.Call = flow.Call{Class: classOf(c), Failures: c.Failures, Works: precedesDecision(c), Action: c.Action}
 	j.Undoes = c.Phase == rm.Undo && j.Class == flow.Finishing
+	j.Validates, j.Delivers = c.Phase == rm.Validate, c.Phase == rm.Do && c.AfterCommit
 	j.Priority, j.Turns = priorityOf(c, j.Class), c.Turns
 	j.Continues, j.Overloaded, j.QueuedUs = c.Continues, c.Overloaded, nowUs
 	if c.Overtakes > 0 {

@@ -159,7 +159,12 @@ func (w *world) register(name string, s *service) *service {
 	_, err := w.driver.PutService(w.t.Context(), wire.ServiceSpec{
 		Name: name, PrepareURL: url, CommitURL: url, RollbackURL: url, ExecuteURL: url, VoteURL: url,
 		Identity: name, MaxInFlight: s.maxInFlight, PrepareTimeout: s.timeout,
-		Actions: []wire.Action{{Name: "charge", DoURL: url, UndoURL: url}, {Name: "book", DoURL: url, UndoURL: url}, {Name: "send", DoURL: url}},
+		Actions: []wire.Action{
+			{Name: "charge", DoURL: url, UndoURL: url},
+			{Name: "book", DoURL: url, UndoURL: url},
+			{Name: "send", DoURL: url},
+			{Name: "publish", DoURL: url, ValidateURL: url},
+		},
 	})
 	if err != nil {
 		w.t.Fatal(err)
@@ -249,6 +254,9 @@ func (w *world) Send(a *queue.Attempt, c *rm.Call, _ *rm.Endpoint) (rm.Result, b
 	return respond(w, c, ctx.Done()), true
 }
 
+// Every service refuses invalidPayload.
+const invalidPayload = `"invalid"`
+
 // respond returns a service's response to a call, unless the call times out first.
 func respond[T any](w *world, c *rm.Call, timeout <-chan T) rm.Result {
 	known, _ := w.services.Load(c.Service)
@@ -266,6 +274,9 @@ func respond[T any](w *world, c *rm.Call, timeout <-chan T) rm.Result {
 		return rm.Result{Reason: "timeout", TimedOut: true}
 	case <-w.stop:
 		return rm.Result{Reason: "closed"}
+	}
+	if len(c.Operations) > 0 && string(c.Operations[0]) == invalidPayload {
+		return rm.Result{Kind: rm.Refused, Reason: "status 422", Responded: true}
 	}
 	switch c.Phase {
 	case rm.Prepare:
