@@ -1,7 +1,9 @@
 package nats
 
 import (
+	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -23,9 +25,11 @@ const (
 	idStreamPrefix = "ASSENT_ID_"
 )
 
-// creatingID serializes the creation of the id stream among the agents of one process. A server may accept two streams
-// for idSubject if it gets both requests at once. The server drops one of the streams at a later restart, which looks
-// like a replaced broker.
+// codeSubjectsOverlap is JetStream's error code for a stream whose subject belongs to another stream.
+const codeSubjectsOverlap jetstream.ErrorCode = 10065
+
+// creatingID serializes the creation of the id stream among the agents of one process. That covers agents that
+// propose different names, as they do through different leaf nodes.
 var creatingID sync.Mutex
 
 // ID implements publish.Broker.
@@ -42,7 +46,9 @@ func (b *broker) identify(ctx context.Context, log *slog.Logger) error {
 	name, err := b.client.streamOf(ctx, idSubject)
 	var notCreated error
 	if err == nil && name == "" {
-		name = idStreamPrefix + publish.NewID()
+		if name, err = b.proposeIDStream(ctx); err != nil {
+			return err
+		}
 		creatingID.Lock()
 		_, notCreated = b.client.api(ctx, "STREAM.CREATE."+name, map[string]any{
 			"name": name, "subjects": []string{idSubject}, "max_bytes": 1024, // some accounts require a limit
@@ -59,6 +65,8 @@ func (b *broker) identify(ctx context.Context, log *slog.Logger) error {
 	case strings.HasPrefix(name, idStreamPrefix):
 		b.idStream = name
 		b.verified.Store(server)
+	case name == "" && rejected && rejection.ErrorCode == codeSubjectsOverlap:
+		return fmt.Errorf("another agent is storing the broker's id: %w", notCreated)
 	case notCreated == nil, denied, rejected && rejection.Code != http.StatusServiceUnavailable:
 		log.Warn("cannot identify the broker, so an agent for another one may not be rejected; create an empty stream "+
 			idStreamPrefix+publish.NewID()+" for the subject "+idSubject, "error", notCreated)
@@ -66,6 +74,23 @@ func (b *broker) identify(ctx context.Context, log *slog.Logger) error {
 		return fmt.Errorf("store the broker's id: %w", notCreated)
 	}
 	return nil
+}
+
+// proposeIDStream returns a name for the id stream, which is the same for all agents of an account at one server.
+//
+// Unlike a cluster, a single server serializes the creation of streams only by name. It may accept two names for
+// idSubject at once, and drop one at its next restart, which looks like a replaced broker.
+func (b *broker) proposeIDStream(ctx context.Context) (string, error) {
+	user, _, err := b.client.describeUser(ctx)
+	switch {
+	case isUnreported(err), err == nil && user.Data.Account == "":
+		return idStreamPrefix + publish.NewID(), nil // a name without the account could be another account's too
+	case err != nil:
+		return "", fmt.Errorf("look up the user's account: %w", err)
+	}
+	domain := cmp.Or(b.client.target.domain, user.Server.Domain)
+	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q", user.Server.ID, user.Data.Account, domain))
+	return fmt.Sprintf("%s%x", idStreamPrefix, sum[:8]), nil
 }
 
 func (b *broker) connectedServer() string { return b.client.current.Load().conn.ConnectedServerId() }

@@ -71,9 +71,11 @@ func isUnreported(err error) bool {
 // userInfo is a server's reply on userInfoSubject.
 type userInfo struct {
 	Server struct {
-		ID string `json:"id"`
+		ID     string `json:"id"`
+		Domain string `json:"domain"` // of JetStream
 	} `json:"server"`
 	Data *struct {
+		Account     string `json:"account"`
 		Permissions struct {
 			Publish publishRules `json:"publish"`
 		} `json:"permissions"`
@@ -90,15 +92,20 @@ func (u *userInfo) rules(serverID string) (publishRules, error) {
 	return u.Data.Permissions.Publish, nil
 }
 
-func (p *permissions) load(ctx context.Context) (publishRules, error) {
-	var rules publishRules
-	err := p.client.call(ctx, userInfoSubject, func(ctx context.Context, s *session) error {
-		info, err := roundTrip(ctx, s, nats.Msg{Subject: userInfoSubject}, func(u *userInfo) bool { return u.Server.ID != "" })
+// describeUser asks the connected server about the agent's user.
+func (c *client) describeUser(ctx context.Context) (info *userInfo, rules publishRules, err error) {
+	err = c.call(ctx, userInfoSubject, func(ctx context.Context, s *session) (err error) {
+		info, err = roundTrip(ctx, s, nats.Msg{Subject: userInfoSubject}, func(u *userInfo) bool { return u.Server.ID != "" })
 		if err == nil {
 			rules, err = info.rules(s.conn.ConnectedServerId())
 		}
 		return err
 	})
+	return info, rules, err
+}
+
+func (p *permissions) load(ctx context.Context) (publishRules, error) {
+	_, rules, err := p.client.describeUser(ctx)
 	if err != nil {
 		return publishRules{}, fmt.Errorf("look up the user's permissions: %w", err)
 	}
