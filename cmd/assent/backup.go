@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"net/http"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -17,7 +16,6 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/assent-tx/assent/discovery"
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/node/backup"
 	"github.com/assent-tx/assent/internal/node/replog"
@@ -72,14 +70,14 @@ func (c *backupCmd) Run(ctx context.Context, std *streams) error {
 		return err
 	}
 	defer func() { _, _ = f.Close(), os.Remove(f.Name()) }() // a no-op after the rename
-	cluster, err := write(ctx, f)
+	origin, err := write(ctx, f)
 	if err != nil {
 		return err
 	}
 	if _, err := f.Seek(0, io.SeekStart); err != nil {
 		return err
 	}
-	head, shards, err := readBackup(f)
+	head, shards, err := readBackup(f, nil)
 	newer := errors.Is(err, txn.ErrNewer)
 	if err != nil && c.salvages() {
 		return fmt.Errorf("the salvaged backup cannot be restored: %w", err)
@@ -87,9 +85,9 @@ func (c *backupCmd) Run(ctx context.Context, std *streams) error {
 	if err != nil && !newer {
 		return &exitError{exitUnknown, fmt.Errorf("the backup was truncated or corrupted in transit: %w", err)}
 	}
-	if cluster != "" && head.Cluster != cluster {
+	if origin.cluster != "" && head.Cluster != origin.cluster {
 		return &exitError{exitUsage, fmt.Errorf("received a backup of cluster %s, but %s points to %s: specify nodes of a single cluster",
-			head.Cluster, c.URL, cluster)}
+			head.Cluster, c.URL, origin.cluster)}
 	}
 	if err := errors.Join(f.Sync(), f.Close()); err != nil {
 		return err
@@ -104,6 +102,9 @@ func (c *backupCmd) Run(ctx context.Context, std *streams) error {
 	if err := syncDirectory(dir); err != nil {
 		return err
 	}
+	if err := c.record(ctx, origin, head); err != nil {
+		fmt.Fprintf(std.err, "assent: %s was written, but could not be recorded as the cluster's last backup: %v\n", file, err)
+	}
 	if err := pruneBackups(dir, head, c.Keep); err != nil {
 		return fmt.Errorf("%s was written, but older backups could not be removed: %w", file, err)
 	}
@@ -114,17 +115,14 @@ func (c *backupCmd) Run(ctx context.Context, std *streams) error {
 	return showBackup(std.out, c.Output, file, head, shards)
 }
 
-// source returns the function that writes the backup. That returns the id of the cluster that --url points to, if known.
-func (c *backupCmd) source(warnings io.Writer) (func(context.Context, *os.File) (cluster string, err error), error) {
+// source returns the function that writes the backup.
+func (c *backupCmd) source(warnings io.Writer) (func(context.Context, *os.File) (backupOrigin, error), error) {
 	if !c.salvages() {
-		return func(ctx context.Context, f *os.File) (string, error) {
-			_, cluster, err := c.client().send(ctx, &discovery.Request{Method: http.MethodGet, Path: "/v1/backup", Wait: maxBackupTime, To: f})
-			return cluster, err
-		}, nil
+		return c.download, nil
 	}
 	dirs, settings, err := c.survivorDirs()
-	return func(ctx context.Context, f *os.File) (string, error) {
-		return "", c.salvage(ctx, f, warnings, dirs, settings)
+	return func(ctx context.Context, f *os.File) (backupOrigin, error) {
+		return backupOrigin{}, c.salvage(ctx, f, warnings, dirs, settings)
 	}, err
 }
 
@@ -189,13 +187,17 @@ type shardBackup struct {
 
 // readBackup reads an entire backup and verifies that every shard in it can be restored. If the error wraps
 // txn.ErrNewer, the file is intact and the header is valid, but there are no summaries.
-func readBackup(from io.Reader) (backup.Header, []shardBackup, error) {
+// If states is not nil, it receives the state of every shard. That takes more memory than verifying one at a time.
+func readBackup(from io.Reader, states *[]*txn.State) (backup.Header, []shardBackup, error) {
 	r, err := backup.NewReader(bufio.NewReaderSize(from, 1<<20))
 	if err != nil {
 		return backup.Header{}, nil, err
 	}
 	if r.Header().Salvaged() {
-		_, shards, err := readSalvaged(r)
+		salvaged, shards, err := readSalvaged(r)
+		if states != nil {
+			*states = salvaged
+		}
 		return r.Header(), shards, err
 	}
 	var shards []shardBackup
@@ -223,6 +225,9 @@ func readBackup(from io.Reader) (backup.Header, []shardBackup, error) {
 			return r.Header(), nil, fmt.Errorf("shard %d: %w", i, err)
 		}
 		shards = append(shards, summarize(i, part.Size, st))
+		if states != nil {
+			*states = append(*states, st)
+		}
 	}
 }
 
@@ -283,7 +288,7 @@ func showBackup(out io.Writer, how, file string, h backup.Header, shards []shard
 // restoreCmd is `assent restore`.
 type restoreCmd struct {
 	reasonFlag
-	From        string `required:"" placeholder:"FILE" help:"Backup to restore."`
+	From        string `required:"" placeholder:"FILE" help:"Backup to restore, or - for standard input."`
 	Check       bool   `help:"Only verify the file and show what it contains."`
 	Hold        bool   `xor:"hold" help:"Do not call services, or begin or decide transactions, until you run assent cluster release. The default for a salvaged backup."`
 	NoHold      bool   `xor:"hold" help:"Do not pause the cluster, even if the backup was salvaged from stopped nodes."`
@@ -340,18 +345,27 @@ func (c *restoreCmd) Run(std *streams) error {
 	if c.Shards > txn.MaxShards {
 		return &exitError{exitUsage, fmt.Errorf("--shards %d: use 1 to %d", c.Shards, txn.MaxShards)}
 	}
-	f, err := os.Open(c.From)
-	if err != nil {
-		return err
+	from, name := std.in, "standard input"
+	if c.From != "-" {
+		f, err := os.Open(c.From)
+		if err != nil {
+			return err
+		}
+		defer func() { _ = f.Close() }() // opened read-only
+		from, name = f, c.From
 	}
-	defer func() { _ = f.Close() }() // opened read-only
-	// Verify the whole file first, so that nothing is created from a truncated or corrupt backup.
-	head, shards, err := readBackup(f)
+	var stored []*txn.State
+	keep := &stored
+	if c.Check && c.Shards == 0 {
+		keep = nil
+	}
+	// Verify the whole backup first, so that nothing is created from a truncated or corrupt one. A pipe can be read only once.
+	head, shards, err := readBackup(from, keep)
 	if errors.Is(err, txn.ErrNewer) {
-		return fmt.Errorf("%s is intact, but only a newer version can read it: use version %s or later", c.From, quoteIfNeeded(head.Version))
+		return fmt.Errorf("%s is intact, but only a newer version can read it: use version %s or later", name, quoteIfNeeded(head.Version))
 	}
 	if err != nil {
-		return fmt.Errorf("%s: %w", c.From, err)
+		return fmt.Errorf("%s: %w", name, err)
 	}
 	c.Hold = c.Hold || head.Salvaged() && !c.NoHold
 	count := cmp.Or(c.Shards, head.Shards)
@@ -365,9 +379,9 @@ func (c *restoreCmd) Run(std *streams) error {
 	if incarnation <= head.Incarnation || incarnation > maxIncarnation {
 		return &exitError{exitUsage, fmt.Errorf("incarnation %d: use %d to %d", incarnation, head.Incarnation+1, maxIncarnation)}
 	}
-	states, err := c.plan(f, head, uint32(incarnation))
+	states, err := c.plan(stored, head, uint32(incarnation))
 	if err != nil {
-		return fmt.Errorf("%s: %w", c.From, err)
+		return fmt.Errorf("%s: %w", name, err)
 	}
 	if c.Check {
 		return showBackup(std.out, c.Output, c.From, head, shards)
@@ -386,8 +400,8 @@ func (c *restoreCmd) Run(std *streams) error {
 	return c.show(std.out, head, id, shards)
 }
 
-// plan returns the states with which the restored cluster starts. f is a verified backup.
-func (c *restoreCmd) plan(f io.ReadSeeker, head backup.Header, incarnation uint32) ([]*txn.State, error) {
+// plan returns the states with which the restored cluster starts.
+func (c *restoreCmd) plan(stored []*txn.State, head backup.Header, incarnation uint32) ([]*txn.State, error) {
 	change := txn.RestoreOptions{
 		Incarnation: incarnation,
 		ExpireMs:    uint64(time.Now().UnixMilli()),
@@ -397,10 +411,6 @@ func (c *restoreCmd) plan(f io.ReadSeeker, head backup.Header, incarnation uint3
 		Shards:      c.Shards,
 	}
 	if _, err := hex.Decode(change.Cluster[:], []byte(head.Cluster)); err != nil {
-		return nil, err
-	}
-	stored, err := statesOf(f)
-	if err != nil {
 		return nil, err
 	}
 	states, err := txn.PlanRestore(stored, change)
@@ -416,32 +426,6 @@ func (c *restoreCmd) plan(f io.ReadSeeker, head backup.Header, incarnation uint3
 		_ = st.Capture().Write(func(b []byte) error { size += int64(len(b)); return nil }) // fails only if the callback does
 		if size > backup.MaxPartBytes {
 			return nil, fmt.Errorf("the state of new shard %d would be larger than %d bytes: use more shards", i, int64(backup.MaxPartBytes))
-		}
-	}
-	return states, nil
-}
-
-// statesOf reads a verified backup from its start, and returns the states of all its shards.
-func statesOf(f io.ReadSeeker) ([]*txn.State, error) {
-	if _, err := f.Seek(0, io.SeekStart); err != nil {
-		return nil, err
-	}
-	r, err := backup.NewReader(bufio.NewReaderSize(f, 1<<20))
-	if err != nil {
-		return nil, err
-	}
-	if r.Header().Salvaged() {
-		states, _, err := readSalvaged(r)
-		return states, err
-	}
-	states := make([]*txn.State, r.Header().Shards)
-	for i := range r.Header().Shards {
-		part, err := r.Next()
-		if err == nil {
-			states[i], err = txn.RestoreFrom(i, r.Header().Shards, part.Chunk)
-		}
-		if err != nil {
-			return nil, fmt.Errorf("shard %d: %w", i, err)
 		}
 	}
 	return states, nil

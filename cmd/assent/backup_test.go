@@ -61,7 +61,7 @@ func aBackup(t *testing.T, commands ...[]byte) []byte {
 func serveBytes(t *testing.T, status int, body []byte) (url string) {
 	t.Helper()
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/healthz" || r.URL.Path == "/readyz" {
+		if r.URL.Path == "/healthz" || r.URL.Path == "/readyz" || r.URL.Path == "/v1/backup:record" {
 			_, _ = w.Write([]byte("{}"))
 			return
 		}

@@ -174,8 +174,9 @@ func (c *Cluster) serveBackup(
 	return backupResponse{Size: data.Size(), Chunk: chunk}, nil
 }
 
-// Backup captures the state of every shard.
-func (c *Cluster) Backup(ctx context.Context) (*wire.Backup, error) {
+// Backup captures the state of every shard. If record is true, it counts as the last backup once it has been read.
+// Otherwise the caller uses RecordBackup when it has stored the backup.
+func (c *Cluster) Backup(ctx context.Context, record bool) (*wire.Backup, error) {
 	r := c.running.Load()
 	if r == nil {
 		return nil, notStarted()
@@ -220,7 +221,7 @@ func (c *Cluster) Backup(ctx context.Context) (*wire.Backup, error) {
 			case response.Size != b.Sizes[shard]:
 				return fmt.Errorf("shard %d was captured again: %d bytes, not %d", shard, response.Size, b.Sizes[shard])
 			case len(response.Chunk) == 0:
-				if read.Add(1) == r.driver.Shards() {
+				if record && read.Add(1) == r.driver.Shards() {
 					c.mergeNotes(r, notes{Backup: taken})
 				}
 				return nil
@@ -232,6 +233,21 @@ func (c *Cluster) Backup(ctx context.Context) (*wire.Backup, error) {
 		}
 	}
 	return b, nil
+}
+
+// RecordBackup notes that a backup taken at the given time has been stored. It returns the time of the last backup,
+// which never moves backward.
+func (c *Cluster) RecordBackup(_ context.Context, taken time.Time) (time.Time, error) {
+	r := c.running.Load()
+	if r == nil {
+		return time.Time{}, notStarted()
+	}
+	if time.Until(taken) >= maxAhead {
+		return time.Time{}, reason.New(reason.InvalidField, "use the time in the backup's header, and check the nodes' clocks",
+			"%s is in the future", taken.Format(time.RFC3339)).About("taken_at")
+	}
+	c.mergeNotes(r, notes{Backup: taken.UTC()})
+	return c.gossip.read().Backup, nil
 }
 
 // dropBackup notifies every member to discard its snapshots. Notifying the current leaders would not be

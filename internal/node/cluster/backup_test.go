@@ -35,7 +35,7 @@ func (w *world) backUp(m *machine) (b *wire.Backup, parts [][]byte) {
 		ctx, cancel := context.WithTimeout(w.t.Context(), 5*time.Second)
 		defer cancel()
 		var err error
-		if b, err = m.Backup(ctx); err != nil {
+		if b, err = m.Backup(ctx, true); err != nil {
 			return false
 		}
 		parts, err = collect(ctx, b)
@@ -123,14 +123,14 @@ func TestAnyNodeBacksUpAllShards(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		before := w.leads()
-		first, err := w.members[0].Backup(ctx)
+		first, err := w.members[0].Backup(ctx, true)
 		if err != nil {
 			return false
 		}
 		defer first.Release()
 		again, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
-		second, err := w.members[1].Backup(again)
+		second, err := w.members[1].Backup(again, true)
 		if err == nil {
 			second.Release()
 		}
@@ -157,7 +157,7 @@ func TestBackupFailsWithItsLeaderAndCanBeRetried(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		var err error
-		b, err = asked.Backup(ctx)
+		b, err = asked.Backup(ctx, true)
 		return err == nil
 	})
 	defer b.Release()

@@ -64,7 +64,7 @@ func TestBackupWithoutQuorumIsCurrentOrRejected(t *testing.T) {
 	}
 
 	rejected := func() bool {
-		b, err := stale.Backup(t.Context())
+		b, err := stale.Backup(t.Context(), true)
 		if err == nil {
 			b.Release()
 			t.Fatal("a stale copy was backed up")

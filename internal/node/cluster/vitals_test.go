@@ -93,7 +93,7 @@ func TestBackupTimeIsKept(t *testing.T) {
 	at, other, third := w.members[0], w.members[1], w.members[2]
 	backUp := func(parts uint32) time.Time {
 		w.await("a backup is read", func() bool { // a change of leader fails the attempt
-			b, err := at.Backup(t.Context())
+			b, err := at.Backup(t.Context(), true)
 			if err != nil {
 				return false
 			}

@@ -19,7 +19,7 @@ import (
 // restorePaused replaces the world's only node with one that is restored from its backup, and paused.
 func (w *world) restorePaused() {
 	ctx := w.t.Context()
-	backup, err := w.Backup(ctx)
+	backup, err := w.Backup(ctx, true)
 	testkit.NoError(w.t, err)
 	var part []byte
 	testkit.NoError(w.t, backup.Part(ctx, 0, func(piece []byte) error { part = append(part, piece...); return nil }))

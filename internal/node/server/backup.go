@@ -11,15 +11,21 @@ import (
 
 	"github.com/assent-tx/assent/internal/node/auth/access"
 	"github.com/assent-tx/assent/internal/node/backup"
+	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 type backupCoordinator interface {
-	Backup(ctx context.Context) (*wire.Backup, error)
+	Backup(ctx context.Context, record bool) (*wire.Backup, error)
+	RecordBackup(ctx context.Context, taken time.Time) (last time.Time, err error)
 }
 
 var backupMethods = []method{
-	{name: "Backup", rule: needs(access.Admin), verb: http.MethodGet, pattern: "/v1/backup", page: backupPage},
+	{name: "Backup", rule: needs(access.Admin), verb: http.MethodGet, pattern: "/v1/backup", query: []string{"record"}, page: backupPage},
+	{
+		name: "RecordBackup", rule: needs(access.Admin), verb: http.MethodPost, pattern: "/v1/backup:record",
+		query: []string{"taken_at"}, page: recordBackupPage,
+	},
 }
 
 // truncatedError is an error that occurred after the response had begun, too late to set a status. The client
@@ -54,6 +60,12 @@ func (s *Server) sendBackup(m *method, w http.ResponseWriter, r *http.Request) e
 		return err
 	}
 	defer leave()
+	record := true
+	if req.query.Get("record") != "" {
+		if record, err = req.flag("record"); err != nil {
+			return err
+		}
+	}
 	wait := req.wait
 	if wait == 0 {
 		wait = s.limits.MaxTimeout
@@ -64,7 +76,7 @@ func (s *Server) sendBackup(m *method, w http.ResponseWriter, r *http.Request) e
 		w.Header()["Content-Type"] = binaryContentType
 		return nil
 	}
-	b, err := s.coordinator.Backup(ctx)
+	b, err := s.coordinator.Backup(ctx, record)
 	if err != nil {
 		return err
 	}
@@ -106,6 +118,42 @@ func writeBackup(ctx context.Context, to io.Writer, header backup.Header, b *wir
 
 var binaryContentType = []string{"application/octet-stream"}
 
-func (g *guard) Backup(ctx context.Context) (*wire.Backup, error) {
-	return operate(ctx, g, "Backup", "", g.next.Backup)
+// recordBackupPage completes a download with record=false. Like the download, it has no matching RPC.
+func recordBackupPage(s *Server, m *method) http.Handler {
+	meter := s.meters.of("rest", m.name)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		begin := time.Now()
+		last, err := s.recordBackup(m, r)
+		if err != nil {
+			p := problemOf(err)
+			s.writeError(w, r, &p)
+			meter.done(begin, &p)
+			return
+		}
+		s.write(w, r, http.StatusOK, map[string]time.Time{"last_backup": last})
+		meter.done(begin, nil)
+	})
+}
+
+func (s *Server) recordBackup(m *method, r *http.Request) (last time.Time, err error) {
+	req, leave, err := s.receive(m, r)
+	if err != nil {
+		return time.Time{}, err
+	}
+	defer leave()
+	text := req.query.Get("taken_at")
+	taken, err := time.Parse(time.RFC3339, text)
+	if err != nil {
+		return time.Time{}, reason.New(reason.InvalidField, "use the time that assent restore --check shows, such as 2026-11-27T01:02:03Z",
+			"%.40q is not a time", text).About("taken_at")
+	}
+	return s.coordinator.RecordBackup(r.Context(), taken)
+}
+
+func (g *guard) Backup(ctx context.Context, record bool) (*wire.Backup, error) {
+	return operate(ctx, g, "Backup", "", func(ctx context.Context) (*wire.Backup, error) { return g.next.Backup(ctx, record) })
+}
+
+func (g *guard) RecordBackup(ctx context.Context, taken time.Time) (time.Time, error) {
+	return operate(ctx, g, "RecordBackup", "", func(ctx context.Context) (time.Time, error) { return g.next.RecordBackup(ctx, taken) })
 }

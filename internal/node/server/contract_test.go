@@ -264,6 +264,7 @@ func TestInvalidRequestsAreRejectedWithFieldAndHint(t *testing.T) {
 		{"no verb on a shard", "POST", "/v1/cluster/shards/1", ``, 404, "NOT_FOUND", ""},
 		{"unknown verb on a shard", "POST", "/v1/cluster/shards/1:move", ``, 404, "NOT_FOUND", ""},
 		{"backup of a shard", "GET", "/v1/backup?shard=1", ``, 400, "UNKNOWN_FIELD", "shard"},
+		{"backup with a bad flag", "GET", "/v1/backup?record=later", ``, 400, "INVALID_FIELD", "record"},
 		{"wrong method of a backup", "POST", "/v1/backup", ``, 405, "METHOD_NOT_ALLOWED", ""},
 
 		{"unknown path", "GET", "/v2/transactions", ``, 404, "NOT_FOUND", ""},

@@ -342,7 +342,9 @@ func (f *fake) TransferShard(_ context.Context, shard uint32, to string) (wire.C
 	return f.move("transfer %d %s", shard, to)
 }
 
-func (f *fake) Backup(context.Context) (*wire.Backup, error) {
+func (*fake) RecordBackup(_ context.Context, taken time.Time) (time.Time, error) { return taken, nil }
+
+func (f *fake) Backup(context.Context, bool) (*wire.Backup, error) {
 	if f.noLeader {
 		return nil, reason.New(reason.NotReady, "try again", "shard 0 has no leader that this node reaches")
 	}
