@@ -70,6 +70,25 @@ func TestChartRendersAgentsFromValues(t *testing.T) {
 	}
 }
 
+func TestAgentsGetADisruptionBudgetOnRequest(t *testing.T) {
+	if m := render(t, "tx", "--values=testdata/agents.yaml"); len(m.agentBudgets) > 0 {
+		t.Error("an upgrade would add a budget beside the user's own")
+	}
+	m := render(t, "tx", "--values=testdata/agents.yaml", "--set=agents.bank.disruptionBudget=true,agents.mail.disruptionBudget=true")
+	if len(m.agentBudgets) != 1 {
+		t.Fatalf("%d budgets, want 1: mail has a single pod", len(m.agentBudgets))
+	}
+	budget := m.agentBudgets[0].Spec
+	if budget.MaxUnavailable.IntValue() != 1 || *budget.UnhealthyPodEvictionPolicy != "AlwaysAllow" {
+		t.Errorf("the budget is %+v", budget)
+	}
+	for _, set := range append(m.agents, &m.set) {
+		if got := selects(budget.Selector.MatchLabels, set.Spec.Template.Labels); got != (set.Name == "tx-agent-bank") {
+			t.Errorf("the budget covers %s: %t", set.Name, got)
+		}
+	}
+}
+
 func TestChartRendersAgentsInsideTheNodes(t *testing.T) {
 	const values = "--set=agents.events.inside=true,agents.billing.inside=true,agents.billing.port=7082,agents.billing.operations=first"
 	m := render(t, "tx", "--values=testdata/agents.yaml", values)

@@ -51,6 +51,13 @@ type manifests struct {
 
 	agents     []*apps.StatefulSet
 	operations []*core.ConfigMap // of the agents
+
+	agentBudgets []*policy.PodDisruptionBudget
+	monitor      podMonitor
+
+	// Only restore.yaml has these.
+	pod   core.Pod
+	claim core.PersistentVolumeClaim
 }
 
 func render(t *testing.T, release string, flags ...string) *manifests {
@@ -87,7 +94,16 @@ func decode(t *testing.T, text string) *manifests {
 				into, m.operations = file, append(m.operations, file)
 			}
 		case [2]any{"policy/v1", "PodDisruptionBudget"}:
-			into = &m.budget
+			if into = &m.budget; ofAgent {
+				budget := &policy.PodDisruptionBudget{}
+				into, m.agentBudgets = budget, append(m.agentBudgets, budget)
+			}
+		case [2]any{"monitoring.coreos.com/v1", "PodMonitor"}:
+			into = &m.monitor
+		case [2]any{"v1", "Pod"}:
+			into = &m.pod
+		case [2]any{"v1", "PersistentVolumeClaim"}:
+			into = &m.claim
 		case [2]any{"v1", "Service"}:
 			service := &core.Service{}
 			into, m.services = service, append(m.services, service)
@@ -152,6 +168,8 @@ func TestBadValuesAreRejected(t *testing.T) {
 		"replicas=2": "replicas", "replicaCount=5": "replicaCount", "resources.limits.memory=1G": "memory",
 		"antiAffinity=soft": "antiAffinity", "settings.secure=false": "settings.secure",
 		"settings.agents[0].postgres.service=bank": "settings.agents",
+		"fullnameOverride=Tx_1":                    "fullnameOverride", "enabled=false": "condition assent.enabled",
+		`podLabels.app\.kubernetes\.io/name=shop`: "podLabels",
 	} {
 		if _, err := helm(t, "template", "assent", chart, "--set", value); err == nil || !strings.Contains(err.Error(), named) {
 			t.Errorf("%s: error = %v, want one that names the value", value, err)

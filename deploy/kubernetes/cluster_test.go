@@ -5,12 +5,12 @@ package kubernetes_test
 import (
 	"bytes"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"encoding/pem"
 	"fmt"
 	"maps"
-	"os"
-	"path/filepath"
+	"net/http"
 	"strings"
 	"testing"
 
@@ -42,6 +42,8 @@ func TestReadmeProceduresFailNoTransfer(t *testing.T) {
 		works(3, 3)
 		o.followKeeping(3, "Renew certificates")
 		o.checkCertificates()
+		o.followKeeping(3, "Monitoring")
+		o.scrape()
 
 		o.loseVolume("assent-1")
 		o.followKeeping(2, "A lost volume")
@@ -156,14 +158,31 @@ func (o *operator) restore() {
 		o.losePod(name)
 	}
 	clear(o.claims)
-	backup := filepath.Join(o.dir, "assent.backup")
-	testkit.NoError(o.t, os.Chown(backup, 65532, 65532))
-	_, err := o.desk.Run(deploytest.Container{
-		Command: strings.Fields(entrypoint + " restore --from assent.backup --data /var/lib/assent/data --node assent-0"), UID: 65532, GID: 65532,
-		Mounts: []deploytest.Mount{
-			{Source: o.Binary, Target: entrypoint}, {Source: backup, Target: "/assent.backup"}, {Source: o.attach("data-assent-0"), Target: "/var/lib/assent"},
-		},
-	})
-	testkit.NoError(o.t, err)
+	o.follow("Restore")
 	o.rollOut()
+}
+
+// scrape reads every pod's metrics with the settings of the PodMonitor.
+func (o *operator) scrape() {
+	endpoint, roots := o.monitor.Spec.Endpoints[0], x509.NewCertPool()
+	ca, token := endpoint.TLS.CA.Secret, endpoint.Authorization.Credentials
+	roots.AppendCertsFromPEM([]byte(o.secrets[ca.Name][ca.Key]))
+	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots, ServerName: endpoint.TLS.ServerName}}
+	defer transport.CloseIdleConnections()
+	ports := map[string]int32{}
+	for _, port := range o.set.Spec.Template.Spec.Containers[0].Ports {
+		ports[port.Name] = port.ContainerPort
+	}
+	for _, p := range o.pods {
+		request := testkit.Request{
+			Transport: transport, URL: fmt.Sprintf("%s://%s:%d/metrics", endpoint.Scheme, p.Address, ports[endpoint.Port]),
+			Header: http.Header{"Authorization": {"Bearer " + strings.TrimSpace(o.secrets[token.Name][token.Key])}},
+		}
+		o.Await("the metrics of "+p.Name, func() error {
+			if status, body := request.Send(o.t.Context(), o.t); !strings.Contains(body, "\nassent_shards ") {
+				return fmt.Errorf("status %d: %.200s", status, body)
+			}
+			return nil
+		})
+	}
 }

@@ -21,7 +21,8 @@ type operator struct {
 	desk      *deploytest.Host
 	forwarded string // the pod that 127.0.0.1 is forwarded to
 	env       []string
-	values    []string // flags of helm
+	values    []string   // flags of helm
+	applied   *manifests // by kubectl apply
 }
 
 // follow runs the commands under a heading.
@@ -61,6 +62,11 @@ func (o *operator) do(line string) {
 		o.rollOut()
 	case is(kubectl + "port-forward pod/"):
 		o.forwarded = args[0]
+	case is(kubectl + "apply -f deploy/kubernetes/"):
+		o.applied = decode(o.t, string(testkit.Value(os.ReadFile(args[0]))(o.t)))
+	case is(kubectl + "attach -i "):
+		o.runApplied(args[0], args[2])
+	case is(kubectl + "wait pod/"), is(kubectl + "logs "): // runApplied waits for the pod, and checks its log
 	case is(kubectl + "delete pvc "):
 		for _, name := range args {
 			delete(o.claims, name)
@@ -76,6 +82,23 @@ func (o *operator) do(line string) {
 	}
 }
 
+// runApplied runs the pod of restore.yaml, and pipes a file to it.
+func (o *operator) runApplied(name, file string) {
+	pod := o.applied.pod.Spec
+	c, claim := pod.Containers[0], pod.Volumes[0].PersistentVolumeClaim.ClaimName
+	if name != o.applied.pod.Name || claim != o.applied.claim.Name || !c.Stdin || !c.StdinOnce {
+		o.t.Fatalf("no pod %s reads its input to the end, and has a claim: %+v", name, pod)
+	}
+	log, err := o.desk.Run(deploytest.Container{
+		Command: append([]string{entrypoint}, c.Args...), Input: testkit.Value(os.ReadFile(filepath.Join(o.dir, file)))(o.t),
+		UID: int(*pod.SecurityContext.RunAsUser), GID: int(*pod.SecurityContext.RunAsGroup), ReadOnly: *c.SecurityContext.ReadOnlyRootFilesystem,
+		Mounts: []deploytest.Mount{{Source: o.Binary, Target: entrypoint}, {Source: o.attach(claim), Target: c.VolumeMounts[0].MountPath}},
+	})
+	if err != nil || !strings.Contains(log, "restored cluster") {
+		o.t.Fatal(log, err)
+	}
+}
+
 func (o *operator) upgrade(values ...string) {
 	for i, v := range values {
 		if key, file, _ := strings.Cut(v, "="); i > 0 && values[i-1] == "--set-file" {
@@ -83,7 +106,7 @@ func (o *operator) upgrade(values ...string) {
 		}
 		o.values = append(o.values, v)
 	}
-	o.manifests = render(o.t, "assent", o.values...)
+	o.manifests = render(o.t, "assent", append([]string{"--namespace=" + namespace}, o.values...)...)
 	o.scale()
 }
 

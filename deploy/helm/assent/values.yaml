@@ -1,3 +1,6 @@
+# Replaces the release's name in the names of all objects and nodes. Never change it later: that creates an empty cluster.
+fullnameOverride: ""
+
 image:
   repository: assent
   tag: latest
@@ -29,7 +32,10 @@ agents: {}
 #    port: 7081        # each agent needs another
 #    # Only with pods of its own:
 #    replicas: 1       # each pod is an instance of the service
+#    disruptionBudget: false # set it with several replicas, unless you have a budget of your own
 #    resources: {}     # default: a request of 100m CPU, and a limit of 512Mi of memory
+#    priorityClassName: ""
+#    podLabels: {}
 #    podAnnotations: {}
 #    nodeSelector: {}
 #    tolerations: []
@@ -64,7 +70,23 @@ zoneLookupImage: ""
 # Lets the upgrade to this revision of the release proceed while a pod is down. See "Upgrade" in README.md.
 unsafeUpgradeRevision: 0
 
+# For Prometheus Operator. See "Monitoring" in README.md.
+podMonitor:
+  enabled: false
+  secretName: "" # has ca.pem and token; default: RELEASE-prometheus
+  labels: {} # by which your Prometheus selects PodMonitors
+
+# For all pods and containers, including agents. Each field replaces the chart's, which meet the "restricted" standard.
+# If the platform assigns ids, as OpenShift does, set these three to null.
+podSecurityContext:
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+securityContext: {}
+
 # These are copied into the nodes' pods unchanged.
+priorityClassName: ""
+podLabels: {}
 podAnnotations: {}
 nodeSelector: {}
 tolerations: []

@@ -3,6 +3,7 @@
 package deploytest
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -23,6 +24,7 @@ type Container struct {
 	Root     string  // an unpacked image, in which mount points are created; defaults to an empty directory
 	Mounts   []Mount // mounted in order
 	ReadOnly bool    // whether Root is mounted read-only
+	Input    []byte  `json:"-"` // piped to standard input
 }
 
 // Mount bind-mounts a file or directory at Target. An empty Source mounts a world-writable tmpfs.
@@ -95,6 +97,9 @@ func (h *Host) start(c Container) *Process {
 	defer log.Close()
 	cmd := exec.CommandContext(t.Context(), "nsenter", "--net=/run/netns/"+h.link, self)
 	cmd.Env, cmd.Stdout, cmd.Stderr = append([]string{enterEnv + "=" + string(spec)}, c.Env...), log, log
+	if c.Input != nil {
+		cmd.Stdin = bytes.NewReader(c.Input)
+	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWUTS | syscall.CLONE_NEWPID | syscall.CLONE_NEWIPC,
 	}

@@ -1,10 +1,26 @@
+{{/* The name of the cluster's objects. It is in their selectors too, so that one release can have two clusters. */}}
+{{- define "assent.fullname" -}}
+{{ .Values.fullnameOverride | default .Release.Name }}
+{{- end }}
+
 {{- define "assent.labels" -}}
 app.kubernetes.io/name: assent
-app.kubernetes.io/instance: {{ .Release.Name | quote }}
+app.kubernetes.io/instance: {{ include "assent.fullname" . | quote }}
+{{- end }}
+
+{{/* The labels of a pod: those of its selector, and the user's. */}}
+{{- define "assent.podLabels" -}}
+{{- .selector -}}
+{{- range $label, $value := .extra -}}
+  {{- if hasKey (fromYaml $.selector) $label -}}
+    {{- fail (printf "podLabels has %s, by which the chart selects its pods: leave it out" $label) -}}
+  {{- end -}}
+  {{- dict $label $value | toYaml | nindent 0 -}}
+{{- end -}}
 {{- end }}
 
 {{- define "assent.secret" -}}
-{{ .Values.secretName | default .Release.Name }}
+{{ .Values.secretName | default (include "assent.fullname" .) }}
 {{- end }}
 
 {{/* The rest of the limit is for memory that Go does not count, such as the binary itself. */}}
@@ -15,7 +31,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 
 {{/* Nothing here depends on the number of replicas, so that scaling restarts no pod. */}}
 {{- define "assent.args" -}}
-{{- $name := .Release.Name -}}
+{{- $name := include "assent.fullname" . -}}
 {{- $domain := printf "$(POD_NAMESPACE).svc.%s" .Values.clusterDomain -}}
 {{- $nodes := printf "%s-nodes.%s" $name $domain -}}
 - serve
@@ -49,7 +65,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{/* The name differs from the nodes', so that their Services, disruption budget and rollout guard ignore agents. */}}
 {{- define "assent.agentLabels" -}}
 app.kubernetes.io/name: assent-agent
-app.kubernetes.io/instance: {{ .root.Release.Name | quote }}
+app.kubernetes.io/instance: {{ include "assent.fullname" .root | quote }}
 app.kubernetes.io/component: {{ .service | quote }}
 {{- end }}
 
@@ -61,7 +77,7 @@ app.kubernetes.io/component: {{ .service | quote }}
 - --instance=$(POD_NAME)
 - --listen=:7081
 - --advertise=https://$(POD_NAME).{{ .name }}.{{ $domain }}:7081
-- --coordinator=https://{{ .root.Release.Name }}.{{ $domain }}:7070
+- --coordinator=https://{{ include "assent.fullname" .root }}.{{ $domain }}:7070
 - --dsn-file=/etc/assent/secret/dsn
 - --ca=/etc/assent/secret/ca.pem
 - --token-file=/etc/assent/secret/token

@@ -15,7 +15,7 @@ filled in.
       {{- fail (printf "agents.%s would listen on port %s, as %s does: give it another agents.%s.port" $service $port . $service) -}}
     {{- end -}}
     {{- $_ := set $ports $port $service -}}
-    {{- $name := printf "%s-agent-%s" $.Release.Name $service -}}
+    {{- $name := printf "%s-agent-%s" (include "assent.fullname" $) $service -}}
     {{- $_ := set $inside $service (merge (dict "name" $name "port" $port "secretName" ($agent.secretName | default $name)) $agent) -}}
   {{- else if $agent.port -}}
     {{- fail (printf "agents.%s.port is only for an agent inside the nodes: leave it out" $service) -}}

@@ -3,7 +3,7 @@
 {{- $inside := include "assent.agentsInside" . | fromYaml -}}
 metadata:
   labels:
-    {{- include "assent.labels" . | nindent 4 }}
+    {{- include "assent.podLabels" (dict "selector" (include "assent.labels" .) "extra" .Values.podLabels) | nindent 4 }}
   annotations:
     checksum/settings: {{ include "assent.settings" . | sha256sum | quote }}
     {{- with .Values.podAnnotations }}
@@ -11,19 +11,15 @@ metadata:
     {{- end }}
 spec:
   {{- if or .Values.kubernetesLogins .Values.zoneLookupImage }}
-  serviceAccountName: {{ .Release.Name }}
+  serviceAccountName: {{ include "assent.fullname" . }}
   {{- end }}
   automountServiceAccountToken: {{ .Values.kubernetesLogins | default false }}
   # Service links would add variables that start with ASSENT_, the prefix of settings.
   enableServiceLinks: false
   terminationGracePeriodSeconds: {{ add .Values.shutdownSeconds 20 }}
   securityContext:
-    runAsNonRoot: true
-    runAsUser: 65532
-    runAsGroup: 65532
-    fsGroup: 65532
-    fsGroupChangePolicy: OnRootMismatch
-    seccompProfile: {type: RuntimeDefault}
+    {{- $security := include "assent.podSecurityContext" . | fromYaml }}
+    {{- include "assent.overlay" (list (dict "fsGroupChangePolicy" "OnRootMismatch") $security) | nindent 4 }}
   affinity:
     podAntiAffinity:
       {{- $apart := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (include "assent.labels" . | fromYaml)) }}
@@ -33,7 +29,7 @@ spec:
       {{ .Values.antiAffinity }}DuringSchedulingIgnoredDuringExecution:
         {{- list $apart | toYaml | nindent 8 }}
   {{- include "assent.spread" (dict "constraints" .Values.topologySpreadConstraints "labels" (include "assent.labels" .)) | nindent 2 }}
-  {{- range $key, $value := pick .Values "imagePullSecrets" "nodeSelector" "tolerations" }}
+  {{- range $key, $value := pick .Values "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}
   {{- if $value }}
   {{- dict $key $value | toYaml | nindent 2 }}
   {{- end }}
@@ -92,9 +88,7 @@ spec:
       resources:
         {{- toYaml .Values.resources | nindent 8 }}
       securityContext:
-        allowPrivilegeEscalation: false
-        readOnlyRootFilesystem: true
-        capabilities: {drop: [ALL]}
+        {{- include "assent.securityContext" $ | nindent 8 }}
       volumeMounts:
         - {name: data, mountPath: /var/lib/assent}
         - {name: {{ if .Values.zoneLookupImage }}zoned-{{ end }}settings, mountPath: /etc/assent/settings, readOnly: true}
@@ -111,7 +105,7 @@ spec:
   volumes:
     - name: settings
       configMap:
-        name: {{ .Release.Name }}
+        name: {{ include "assent.fullname" . }}
     - name: secret
       secret:
         secretName: {{ include "assent.secret" . | quote }}

@@ -11,14 +11,14 @@ harmless if they have the highest ordinals, which is also how a bad image gets r
 lookup finds nothing in `helm template`, and `helm rollback` renders no templates.
 */}}
 {{- define "assent.checkUpgrade" -}}
-{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name -}}
+{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "assent.fullname" .) -}}
 {{- if and $live (ne (int .Values.unsafeUpgradeRevision) (int .Release.Revision)) -}}
   {{- $restarts := ne (dig "metadata" "annotations" "checksum/pod" "" $live) (include "assent.podChecksum" .) -}}
   {{- $degraded := lt (dig "status" "readyReplicas" 0 $live | int) (int $live.spec.replicas) -}}
   {{- if and $restarts $degraded -}}
     {{- $down := "" -}}
     {{- range until (min $live.spec.replicas .Values.replicas | int) -}}
-      {{- $name := printf "%s-%d" $.Release.Name . -}}
+      {{- $name := printf "%s-%d" (include "assent.fullname" $) . -}}
       {{- $ready := false -}}
       {{- range lookup "v1" "Pod" $.Release.Namespace $name | dig "status" "conditions" list -}}
         {{- $ready = or $ready (and (eq .type "Ready") (eq .status "True")) -}}

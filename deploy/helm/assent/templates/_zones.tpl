@@ -49,9 +49,7 @@ that restarts does not depend on the API server. If the request fails, the pod w
   resources:
     {{- toYaml .Values.resources | nindent 4 }}
   securityContext:
-    allowPrivilegeEscalation: false
-    readOnlyRootFilesystem: true
-    capabilities: {drop: [ALL]}
+    {{- include "assent.securityContext" $ | nindent 4 }}
   volumeMounts:
     - {name: settings, mountPath: /original, readOnly: true}
     - {name: zoned-settings, mountPath: /zoned}

@@ -1,10 +1,11 @@
 {{- range $service, $agent := .Values.agents }}
-{{- $name := printf "%s-agent-%s" $.Release.Name $service }}
+{{- $name := printf "%s-agent-%s" (include "assent.fullname" $) $service }}
 {{- /* Kubernetes appends a hash of 11 characters to a StatefulSet's name, in a label. */}}
 {{- if gt (len $name) 52 }}
   {{- fail (printf "agents.%s would have the name %s, which is longer than 52 characters: shorten it" $service $name) }}
 {{- end }}
 {{- $scope := dict "root" $ "name" $name "service" $service "agent" $agent }}
+{{- $labels := include "assent.agentLabels" $scope }}
 {{- $args := include "assent.agentArgs" $scope }}
 {{- with $agent.operations }}
   {{- if not (has $agent.kind (list "postgres" "mysql")) }}
@@ -16,25 +17,42 @@ kind: ConfigMap
 metadata:
   name: {{ $name }}
   labels:
-    {{- include "assent.agentLabels" $scope | nindent 4 }}
+    {{- $labels | nindent 4 }}
 data:
   operations.yaml: {{ toJson . }}
 {{- end }}
 {{- if not $agent.inside }}
+{{- /* Not a default: Kubernetes never evicts a pod with two budgets, and `helm template` cannot see the user's own. */}}
+{{- if and $agent.disruptionBudget (gt (int $agent.replicas) 1) }}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ $name }}
+  labels:
+    {{- $labels | nindent 4 }}
+spec:
+  maxUnavailable: 1
+  # Pods that wait for their database are not ready, and must not block a drain.
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels:
+      {{- $labels | nindent 6 }}
+{{- end }}
 ---
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}
   labels:
-    {{- include "assent.agentLabels" $scope | nindent 4 }}
+    {{- $labels | nindent 4 }}
 spec:
   # Each pod registers its own DNS name, because a branch that is open between calls lives in one process.
   clusterIP: None
   # An agent registers before Kubernetes has found it ready.
   publishNotReadyAddresses: true
   selector:
-    {{- include "assent.agentLabels" $scope | nindent 4 }}
+    {{- $labels | nindent 4 }}
   ports:
     - {name: https, port: 7081}
 ---
@@ -43,7 +61,7 @@ kind: StatefulSet
 metadata:
   name: {{ $name }}
   labels:
-    {{- include "assent.agentLabels" $scope | nindent 4 }}
+    {{- $labels | nindent 4 }}
 spec:
   replicas: {{ $agent.replicas | default 1 }}
   serviceName: {{ $name }}
@@ -51,11 +69,11 @@ spec:
   podManagementPolicy: Parallel
   selector:
     matchLabels:
-      {{- include "assent.agentLabels" $scope | nindent 6 }}
+      {{- $labels | nindent 6 }}
   template:
     metadata:
       labels:
-        {{- include "assent.agentLabels" $scope | nindent 8 }}
+        {{- include "assent.podLabels" (dict "selector" $labels "extra" $agent.podLabels) | nindent 8 }}
       {{- with $agent.podAnnotations }}
       annotations:
         {{- toYaml . | nindent 8 }}
@@ -65,11 +83,7 @@ spec:
       # Service links would add variables that start with ASSENT_, the prefix of settings.
       enableServiceLinks: false
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        seccompProfile: {type: RuntimeDefault}
+        {{- include "assent.podSecurityContext" $ | nindent 8 }}
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -78,10 +92,9 @@ spec:
                 topologyKey: kubernetes.io/hostname
                 labelSelector:
                   matchLabels:
-                    {{- include "assent.agentLabels" $scope | nindent 20 }}
-      {{- $labels := include "assent.agentLabels" $scope }}
+                    {{- $labels | nindent 20 }}
       {{- include "assent.spread" (dict "constraints" $agent.topologySpreadConstraints "labels" $labels) | nindent 6 }}
-      {{- range $key, $value := merge (pick $agent "nodeSelector" "tolerations") (pick $.Values "imagePullSecrets") }}
+      {{- range $key, $value := merge (pick $agent "nodeSelector" "tolerations" "priorityClassName") (pick $.Values "imagePullSecrets") }}
       {{- if $value }}
       {{- dict $key $value | toYaml | nindent 6 }}
       {{- end }}
@@ -119,9 +132,7 @@ spec:
           resources:
             {{- $agent.resources | default (dict "requests" (dict "cpu" "100m") "limits" (dict "memory" "512Mi")) | toYaml | nindent 12 }}
           securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
+            {{- include "assent.securityContext" $ | nindent 12 }}
           volumeMounts:
             - {name: secret, mountPath: /etc/assent/secret, readOnly: true}
             {{- if $agent.operations }}

@@ -9,7 +9,7 @@
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ include "assent.fullname" . }}
   labels:
     {{- include "assent.labels" . | nindent 4 }}
 data:

@@ -3,7 +3,7 @@
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ include "assent.fullname" . }}
   labels:
     {{- include "assent.labels" . | nindent 4 }}
 {{- end }}

@@ -1,7 +1,7 @@
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ include "assent.fullname" . }}
   labels:
     {{- include "assent.labels" . | nindent 4 }}
 spec:
@@ -15,7 +15,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}-nodes
+  name: {{ include "assent.fullname" . }}-nodes
   labels:
     {{- include "assent.labels" . | nindent 4 }}
 spec:

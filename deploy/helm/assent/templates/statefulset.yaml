@@ -1,15 +1,18 @@
+{{- if and (hasKey .Values "enabled") (not .Values.enabled) -}}
+  {{- fail (printf "enabled=false needs a parent chart whose dependency has the condition %s.enabled" .Chart.Name) -}}
+{{- end -}}
 {{- include "assent.checkUpgrade" . -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ include "assent.fullname" . }}
   labels:
     {{- include "assent.labels" . | nindent 4 }}
   annotations:
     checksum/pod: {{ include "assent.podChecksum" . | quote }}
 spec:
   replicas: {{ .Values.replicas }}
-  serviceName: {{ .Release.Name }}-nodes
+  serviceName: {{ include "assent.fullname" . }}-nodes
   # No pod is ready without a quorum, so OrderedReady would never start the second one.
   podManagementPolicy: Parallel
   selector:
