@@ -296,8 +296,11 @@ groups:
           summary: "{{ with $labels.instance }}{{ . }} is not responding{{ else }}Some nodes cannot reach each other{{ end }}"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentnodedown
 
+      # Service discovery drops a target such as a pending pod, and its "up" with it. So look for vanished metrics too.
       - alert: AssentNodeDown
-        expr: max by (job, cluster) (up{job=~"assent.*"}) == 0
+        expr: |
+          max by (job, cluster) (up{job=~"assent.*"}) == 0
+          or (max by (job, cluster) (last_over_time(assent_shards[1d])) unless max by (job, cluster) (assent_shards))
         for: 1m
         labels: {severity: critical, finding: node_down}
         annotations:

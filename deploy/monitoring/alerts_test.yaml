@@ -274,6 +274,24 @@ tests:
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentnodedown
       - {alertname: AssentNodeDown, eval_time: 2m, exp_alerts: []}
 
+  - name: all targets vanish from a job with any name; b replaces its only target
+    interval: 1m
+    input_series:
+      - {series: 'assent_shards{cluster="a", instance="a1", job="pods"}', values: 1 stale}
+      - {series: 'assent_shards{cluster="a", instance="a2", job="pods"}', values: 1 1 stale _x8 1}
+      - {series: 'assent_shards{cluster="b", instance="b1", job="pods"}', values: 1 stale}
+      - {series: 'assent_shards{cluster="b", instance="b2", job="pods"}', values: _ _ 1x9}
+    alert_rule_test:
+      - {alertname: AssentNodeDown, eval_time: 2m, exp_alerts: []}
+      - alertname: AssentNodeDown
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: node_down, severity: critical, job: pods}
+            exp_annotations:
+              summary: "No node is responding"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentnodedown
+      - {alertname: AssentNodeDown, eval_time: 11m, exp_alerts: []}
+
   - name: a node is impaired until it heals
     interval: 1m
     input_series:
