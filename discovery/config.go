@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/assent-tx/assent/internal/text/input"
+	"github.com/assent-tx/assent/internal/text/logging"
 )
 
 // Environment variables that locate the coordinator, in order of precedence. They apply only if the Config
@@ -55,7 +56,8 @@ type Config struct {
 	// a single request.
 	Static bool
 	// Logger receives debug messages about nodes that fail and recover, and warnings about endpoints
-	// that belong to another cluster. Default: no logging.
+	// that belong to another cluster. Default: no logging, except that failures to reload a file or to keep a service
+	// registered go to slog's default logger.
 	Logger *slog.Logger
 }
 
@@ -121,7 +123,7 @@ func (c *Config) complete() error {
 		return err
 	}
 	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
+		c.Logger = logging.Unset
 	}
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/assent-tx/assent/internal/text/input"
+	"github.com/assent-tx/assent/internal/text/logging"
 )
 
 // Environment variables that supply credentials. They apply only if neither a token nor a certificate is
@@ -80,7 +81,7 @@ func (c *Credentials) hasToken() bool { return c.Token != "" || c.TokenFile != "
 func (c *Config) login() (l login, err error) {
 	cr := &c.Credentials
 	failed := func(err error) {
-		c.Logger.Warn("assent: cannot reload a credential; keeping the previous one", "error", err)
+		logging.OrDefault(c.Logger).Warn("assent: cannot reload a credential; keeping the previous one", "error", err)
 	}
 	if l.token, err = input.Renew(cr.readToken, failed, cr.TokenFile); err != nil {
 		return l, err

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/backoff"
+	"github.com/assent-tx/assent/internal/text/logging"
 )
 
 // Nodes tracks the known nodes of one coordinator cluster. It is safe for concurrent use.
@@ -30,6 +31,8 @@ type Nodes struct {
 	cancel context.CancelFunc
 	gate   chan struct{} // held while the seeds are loaded
 	wg     sync.WaitGroup
+
+	reloads logging.Streak // of the seeds, in the background
 
 	mu              sync.Mutex // guards the fields below, and those of the endpoints
 	closed          bool

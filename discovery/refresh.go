@@ -65,9 +65,7 @@ func (n *Nodes) refresh() {
 	reseed := n.reseed
 	n.mu.Unlock()
 	if reseed {
-		if err := n.load(n.ctx); err != nil {
-			n.log.Debug("assent: the configured nodes are not known", "error", err)
-		}
+		n.reloads.Report(n.log, n.load(n.ctx), "assent: cannot reload the endpoints; keeping the previous ones")
 	}
 	refreshed := n.cfg.Static
 	for _, e := range n.refreshCandidates() {

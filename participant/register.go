@@ -81,7 +81,11 @@ func IsRegistered(ctx context.Context, nodes *discovery.Nodes, service string, r
 func lookUp(ctx context.Context, nodes *discovery.Nodes, service string, r *Registration) registry.State {
 	healthy := registry.State{Registered: true, Identified: true}
 	response, err := registry.Get(ctx, nodes, service)
+	if err == nil && response.Status != http.StatusOK && response.Status != http.StatusNotFound {
+		err = response.Refusal()
+	}
 	if err != nil {
+		healthy.Err = err
 		return healthy
 	}
 	var now struct {
@@ -98,9 +102,6 @@ func lookUp(ctx context.Context, nodes *discovery.Nodes, service string, r *Regi
 	}
 	if response.Status == http.StatusNotFound {
 		return registry.State{Registered: response.Refusal().Reason != discovery.ReasonNotFound}
-	}
-	if response.Status != http.StatusOK {
-		return healthy
 	}
 	healthy.Known = true
 	if now.State == "draining" {

@@ -10,6 +10,7 @@ import (
 	"github.com/assent-tx/assent/discovery"
 	"github.com/assent-tx/assent/internal/protocol/backoff"
 	"github.com/assent-tx/assent/internal/sdk/agentlink"
+	"github.com/assent-tx/assent/internal/text/logging"
 	"github.com/assent-tx/assent/participant/internal/registry"
 )
 
@@ -58,6 +59,8 @@ type Registrar struct {
 	sentAt   time.Time           // when current was last accepted; zero if the coordinator may have lost it since
 	// renewAfter is the interval that the coordinator last asked for. Run renews at that interval, unless Interval is shorter.
 	renewAfter time.Duration
+
+	renewals, updates logging.Streak
 }
 
 // syncRequest asks Run to register again. reply has room for one value.
@@ -215,6 +218,7 @@ func (g *Registrar) maintain(ctx context.Context) error {
 		resend = time.Since(g.sentAt) >= fullRenewalInterval
 	} else {
 		now = lookUp(ctx, g.nodes, g.service, &g.current)
+		g.reportRenewal(ctx, now.Err)
 		// The coordinator was too old for a field, and may have been upgraded.
 		resend = !now.Draining && (g.accepted.Reduced || !now.Identified || now.Unswept)
 	}
@@ -237,15 +241,28 @@ func (g *Registrar) maintain(ctx context.Context) error {
 	} else if g.giveUp(ctx, &g.current)(err) {
 		return fmt.Errorf("register %s: %w", g.service, err)
 	}
+	if !registry.IsTooNew(err) && g.renewals.Err(time.Now(), 0) == nil { // both have their own warnings
+		g.updates.Report(g.nodes.Logger(), err, "assent: cannot update the registration; will retry", "service", g.service)
+	}
 	return nil
+}
+
+// reportRenewal logs even the first failure, because the instance expires after only a few.
+func (g *Registrar) reportRenewal(ctx context.Context, err error) {
+	if ctx.Err() == nil && g.renewals.Record(time.Now(), 0, err) {
+		logging.OrDefault(g.nodes.Logger()).WarnContext(ctx, "assent: cannot renew the registration, so this instance may stop getting calls",
+			"service", g.service, "instance", g.current.Instance, "error", err)
+	}
 }
 
 // renew renews a named instance. It returns false if the coordinator does not know the instance.
 func (g *Registrar) renew(ctx context.Context) bool {
-	switch renewal := g.instance().Renew(ctx); {
+	renewal := g.instance().Renew(ctx)
+	g.reportRenewal(ctx, renewal.Err)
+	switch {
 	case renewal.Unknown:
 		return false
-	case renewal.Failed:
+	case renewal.Err != nil:
 		g.sentAt = time.Time{} // the outage may be a restore
 		g.renewAfter = min(g.renewAfter, firstRenewalInterval)
 	case renewal.After > 0:

@@ -25,6 +25,7 @@ import (
 type instanceRegistry struct {
 	mu                 sync.Mutex
 	old, down, pending bool
+	revoked            bool          // the service's token
 	interval           time.Duration // of the registrar; 0 means 1ms
 	renewAfter         string        // what a renewal returns, if anything
 	stored             *participant.Registration
@@ -38,6 +39,11 @@ func (f *instanceRegistry) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	reject := func(status int, reason string) {
 		w.WriteHeader(status)
 		fmt.Fprintf(w, `{"details":[{"reason":%q,"metadata":{"field":"operations"}}]}`, reason)
+	}
+	if f.revoked {
+		f.requests["rejected"]++
+		reject(http.StatusUnauthorized, discovery.ReasonUnauthenticated)
+		return
 	}
 	if r.Method == http.MethodPut && !f.down {
 		var put participant.Registration
@@ -140,6 +146,20 @@ func TestInstanceIsRenewedAndDeregistered(t *testing.T) {
 			t.Error("it is still registered")
 		}
 	})
+}
+
+func TestRejectedRenewalsAreLogged(t *testing.T) {
+	for _, old := range []bool{false, true} {
+		f := &instanceRegistry{old: old}
+		_, _, stop := f.run(t, func() participant.Registration { return registrationAt("http://127.0.0.1:1") })
+		f.await(t, "it maintains its registration", func() bool { return f.requests["POST"]+f.requests["GET"] >= 3 })
+		f.locked(func() { f.revoked = true })
+		f.await(t, "several renewals were rejected", func() bool { return f.requests["rejected"] >= 10 })
+		stop()
+		if got := regexp.MustCompile(`WARN.*cannot renew.*401 Unauthorized`).FindAllString(f.log.String(), -1); len(got) != 1 {
+			t.Errorf("old coordinator = %t: want one warning in %s", old, &f.log)
+		}
+	}
 }
 
 // The first renewal comes after Interval, and the later ones at the interval that the coordinator requests.

@@ -19,6 +19,7 @@ import (
 	"github.com/assent-tx/assent/internal/declare"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/text/input"
+	"github.com/assent-tx/assent/internal/text/logging"
 	"github.com/assent-tx/assent/internal/text/yamlfile"
 	"github.com/assent-tx/assent/participant"
 )
@@ -53,6 +54,8 @@ type Catalog struct {
 	valid     prometheus.Gauge
 	unusable  atomic.Pointer[string] // why the file on disk cannot be loaded, or nil
 	unchecked atomic.Bool            // the file from startup is current, and has not passed its check yet
+
+	checkFailures, deriveFailures logging.Streak
 
 	checkPrivileges CheckFunc                         // may be nil; see privileges.go
 	denied          atomic.Pointer[map[string]string] // why each operation has failed checkPrivileges

@@ -179,6 +179,7 @@ func (c *Catalog) checkUntilPassed(ctx context.Context, file operationsFile) {
 // checkRemaining disables the operations that the server rejects, and removes those that pass from remaining.
 func (c *Catalog) checkRemaining(ctx context.Context, remaining operationsFile) {
 	changed := false
+	var unchecked error
 	for _, name := range slices.Sorted(maps.Keys(remaining)) {
 		t := remaining[name]
 		if c.versions.Load().current[name] != t { // replaced by a file that has passed
@@ -189,7 +190,7 @@ func (c *Catalog) checkRemaining(ctx context.Context, remaining operationsFile) 
 		cancel()
 		switch {
 		case errors.Is(err, ErrUnchecked):
-			c.log.Debug("an operation could not be checked; will retry", "file", c.path, "error", err)
+			unchecked = err
 		case err != nil:
 			// No truncates the text to the limit of a reason.
 			if cause := participant.No(err.Error()).Error(); t.disabled.Swap(&cause) == nil {
@@ -204,6 +205,7 @@ func (c *Catalog) checkRemaining(ctx context.Context, remaining operationsFile) 
 			}
 		}
 	}
+	c.checkFailures.Report(c.log, unchecked, "an operation could not be checked; will retry", "file", c.path)
 	if changed {
 		c.requestSweep(ctx)
 	}

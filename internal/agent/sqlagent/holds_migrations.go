@@ -15,6 +15,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/sqlagent/change"
+	"github.com/assent-tx/assent/internal/text/logging"
 )
 
 // Each time the agent derives its file, it compares the stored holds with the catalog, and plans their moves; see change/hold_move.go.
@@ -27,7 +28,8 @@ type holdMover struct {
 	log       *slog.Logger
 	minPause  time.Duration // between two plans of the same input; only tests set it
 	misplaced atomic.Pointer[[]misplacedHolds]
-	planned   chan struct{} // wakes run
+	planned   chan struct{}  // wakes run
+	failures  logging.Streak // of plan
 
 	// Planning reads all holds, so it is repeated before nextPlan only if its input has changed. Catalog.deriving guards both fields.
 	input    change.File
@@ -121,10 +123,8 @@ func (m *holdMover) plan(ctx context.Context, d deriver, in change.File) {
 	ctx, cancel := context.WithTimeout(ctx, expiryTimeout)
 	defer cancel()
 	groups, err := m.readGroups(ctx, d)
+	m.failures.Report(m.log, err, "cannot compare the holds with the catalog; will retry")
 	if err != nil {
-		if m.log != nil {
-			m.log.Debug("cannot compare the holds with the catalog; will retry", "error", err)
-		}
 		return
 	}
 	m.input = in

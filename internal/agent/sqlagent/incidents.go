@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/assent-tx/assent/internal/agent/sqlagent/change"
+	"github.com/assent-tx/assent/internal/text/logging"
 )
 
 // A confirm or cancel that finds its row in an unexpected state records an incident, and succeeds; see
@@ -35,8 +36,9 @@ type FactTables struct {
 
 // incidents is an in-memory copy of the service's first rows in the table of incidents.
 type incidents struct {
-	reading *semaphore.Weighted // so that an older result cannot replace a newer one
-	listed  atomic.Pointer[map[string]string]
+	reading  *semaphore.Weighted // so that an older result cannot replace a newer one
+	listed   atomic.Pointer[map[string]string]
+	failures logging.Streak
 }
 
 var incidentTexts = map[string]string{
@@ -66,9 +68,8 @@ func (c *Catalog) followIncidents(ctx context.Context) {
 		c.incidents.listed.Store(&listed)
 	}
 	c.incidents.reading.Release(1)
-	if err != nil {
-		c.log.Debug("cannot read the incidents; will retry", "error", err)
-	} else if changed {
+	c.incidents.failures.Report(c.log, err, "cannot read the incidents; will retry")
+	if changed {
 		c.requestSweep(ctx)
 	}
 }

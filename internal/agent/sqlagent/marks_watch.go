@@ -3,6 +3,7 @@ package sqlagent
 import (
 	"context"
 	"database/sql"
+	"log/slog"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/protocol/evidence"
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
+	"github.com/assent-tx/assent/internal/text/logging"
 )
 
 const (
@@ -26,10 +28,12 @@ type MarksWatch struct {
 	db      *sql.DB
 	service string
 	inspect InspectMarks
+	log     *slog.Logger
 
-	mu      sync.Mutex // held during the queries
-	queried time.Time
-	problem atomic.Pointer[error]
+	mu       sync.Mutex // held during the queries
+	queried  time.Time
+	problem  atomic.Pointer[error]
+	failures logging.Streak
 }
 
 // InspectMarks returns why the agent cannot use the marks, with advice, or nil if it can. err is set if the inspection
@@ -38,14 +42,14 @@ type InspectMarks func(ctx context.Context) (problem, err error)
 
 // WatchMarks sets up the watch for an agent that has started with local commits. It must be called before
 // anything is served.
-func (w *MarksWatch) WatchMarks(db *sql.DB, service string, inspect InspectMarks) {
-	w.db, w.service, w.inspect = db, service, inspect
+func (w *MarksWatch) WatchMarks(db *sql.DB, service string, inspect InspectMarks, log *slog.Logger) {
+	w.db, w.service, w.inspect, w.log = db, service, inspect, log
 }
 
 // WatchUnusableMarks is like WatchMarks, for an agent that has started without local commits because of problem. The
 // problem is reported until a query shows that the service has had no marks.
-func (w *MarksWatch) WatchUnusableMarks(ctx context.Context, db *sql.DB, service string, problem error) {
-	w.WatchMarks(db, service, func(context.Context) (_, _ error) { return problem, nil })
+func (w *MarksWatch) WatchUnusableMarks(ctx context.Context, db *sql.DB, service string, problem error, log *slog.Logger) {
+	w.WatchMarks(db, service, func(context.Context) (_, _ error) { return problem, nil }, log)
 	w.problem.Store(&problem)
 	w.refresh(ctx, firstMarksTimeout)
 }
@@ -94,6 +98,7 @@ func (w *MarksWatch) refresh(ctx context.Context, timeout time.Duration) {
 	if err == nil && problem != nil {
 		hadMarks, err = w.hadMarks(ctx)
 	}
+	w.failures.Report(w.log, err, "cannot inspect the table of marks; will retry")
 	switch {
 	case err != nil:
 	case hadMarks:

@@ -89,10 +89,11 @@ func (c *Catalog) rederive(ctx context.Context) (conclusive bool) {
 // markMisfits updates the fields outdated and disabled of a file's templates from the results of derive. It reports
 // whether it has disabled or enabled an operation.
 func (c *Catalog) markMisfits(file, derived operationsFile, problems map[string]error) (changed bool) {
+	var unchecked error
 	for _, source := range file.sources() {
 		t, problem := file[source.Name], problems[source.Name]
 		if errors.Is(problem, ErrUnchecked) {
-			c.log.Debug("an operation could not be derived; will retry", "file", c.path, "error", problem)
+			unchecked = problem
 			continue
 		}
 		t.derived.outdated.Store(problem != nil || derived[source.Name] != t)
@@ -109,6 +110,7 @@ func (c *Catalog) markMisfits(file, derived operationsFile, problems map[string]
 			c.log.Error("an operation is disabled until the file or the database is corrected", "file", c.path, "error", problem)
 		}
 	}
+	c.deriveFailures.Report(c.log, unchecked, "an operation could not be derived; will retry", "file", c.path)
 	return changed
 }
 

@@ -32,8 +32,10 @@ func (i Instance) Renew(ctx context.Context) Renewal {
 	switch {
 	case err == nil && response.Status == http.StatusNotFound && response.Refusal().Reason == discovery.ReasonNotFound:
 		return Renewal{Unknown: true}
-	case err != nil || response.Status > 299:
-		return Renewal{Failed: true}
+	case err != nil:
+		return Renewal{Err: err}
+	case response.Status > 299:
+		return Renewal{Err: response.Refusal()}
 	}
 	var renewal struct {
 		RenewAfter string `json:"renew_after"`
@@ -68,7 +70,7 @@ func (i Instance) request(ctx context.Context, method, suffix string, timeout ti
 // Renewal is the result of an attempt to renew an instance.
 type Renewal struct {
 	Unknown bool          // the coordinator does not know the instance
-	Failed  bool          // the request failed for another reason
+	Err     error         // any other failure
 	After   time.Duration // when to renew next; 0 if the response has no usable interval
 }
 

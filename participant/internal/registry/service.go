@@ -16,6 +16,7 @@ import (
 	"github.com/assent-tx/assent/discovery"
 	"github.com/assent-tx/assent/internal/protocol/backoff"
 	"github.com/assent-tx/assent/internal/protocol/zone"
+	"github.com/assent-tx/assent/internal/text/logging"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 )
 
@@ -101,10 +102,13 @@ func (r *Request) readAcceptance(response *discovery.Answer) (Acceptance, error)
 	return Acceptance{Named: named, Pending: now.Pending}, nil
 }
 
-// Retry calls attempt with backoff until it succeeds, ctx ends or giveUp returns true. It logs each new rejection.
+// Retry calls attempt with backoff until it succeeds, ctx ends or giveUp returns true. It logs each new rejection, and
+// any other failure that lasts.
 func Retry(
 	ctx context.Context, nodes *discovery.Nodes, service string, giveUp func(error) bool, attempt func() (Acceptance, error),
 ) (Acceptance, error) {
+	const message = "assent: the service is not registered yet"
+	var failures logging.Streak
 	logged := ""
 	policy := backoff.Of(InitialBackoff, maxBackoff)
 	for delay := policy.First; ; delay = policy.Next(delay) {
@@ -116,9 +120,11 @@ func Retry(
 			return Acceptance{}, fmt.Errorf("register %s: %w", service, err)
 		}
 		var rejected *rejectedError
-		if errors.As(err, &rejected) && rejected.text != logged {
+		if !errors.As(err, &rejected) {
+			failures.Report(nodes.Logger(), err, message, "service", service)
+		} else if rejected.text != logged {
 			logged = rejected.text
-			nodes.Logger().WarnContext(ctx, "assent: the service is not registered yet", "service", service, "error", logged)
+			logging.OrDefault(nodes.Logger()).WarnContext(ctx, message, "service", service, "error", logged)
 		}
 		timer := time.NewTimer(backoff.Jitter(delay, rand.Uint64()))
 		select {
@@ -138,6 +144,8 @@ type State struct {
 	Pending    bool // its declared operations do not apply to every transaction yet
 	Known      bool // it is registered in some way
 	Draining   bool // it is being removed
+
+	Err error // why the state is unknown, in which case the service counts as registered
 }
 
 // MayBeAcceptedLater reports whether the rejected registration may be accepted once the service has no open
