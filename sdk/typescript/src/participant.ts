@@ -215,7 +215,7 @@ function checkLocal({ address, headers }: IncomingCall): void {
 
 function loadKeys({ signingKeys, signingKeyFile }: ParticipantOptions): (() => Buffer[]) | undefined {
   if (signingKeys && signingKeyFile) throw new UsageError("set only one of signingKeys and signingKeyFile");
-  if (signingKeys) return reloading(() => parseKeys(signingKeys));
+  if (signingKeys) return reloading("the signing keys", () => parseKeys(signingKeys));
   const file = signingKeyFile ?? env("ASSENT_SERVICE_KEY_FILE");
-  return file === undefined ? undefined : reloading(() => parseKeys(lines(readSecret(file))));
+  return file === undefined ? undefined : reloading("the signing keys", () => parseKeys(lines(readSecret(file))));
 }

@@ -124,13 +124,15 @@ export class Registrar {
           ? await this.#send(new Deadline(ATTEMPT_MS, signal), "POST", `${this.#instancePath}:renew`).catch(ignore)
           : undefined;
       intervalMs = parseDuration(renewal?.renew_after) || Math.min(intervalMs, this.#firstRenewalMs);
-      if (renewal && !this.#complete) this.#complete = await this.#putComplete().catch(() => false); // the next renewal retries
-      if (renewal) continue;
       try {
+        if (renewal) {
+          this.#complete ||= await this.#putComplete();
+          continue;
+        }
         await this.#register();
         registeredAt = performance.now();
       } catch (error) {
-        this.#registration.report("cannot register again, and will retry", messageOf(error));
+        if (!signal.aborted) this.#registration.report("cannot register again, and will retry", messageOf(error));
       }
     }
   }

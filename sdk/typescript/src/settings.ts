@@ -1,6 +1,6 @@
 import { readFileSync, statSync } from "node:fs";
 import { isIPv4 } from "node:net";
-import { UsageError } from "./errors.js";
+import { messageOf, UsageError } from "./errors.js";
 
 /** Where the coordinator is, and how to authenticate. Files are reloaded when they change. */
 export interface ConnectionOptions {
@@ -42,7 +42,7 @@ export function loadSettings(options: ConnectionOptions): Settings {
   const file = given ? undefined : env("ASSENT_ENDPOINTS_FILE");
   const listed = given || env("ASSENT_ENDPOINTS") || (file ? "" : (env("ASSENT_URL") ?? "http://127.0.0.1:7070"));
   return {
-    endpoints: reloading(() => {
+    endpoints: reloading("the endpoints", () => {
       const urls = [listed, ...(file ? lines(readFileSync(file, "utf8")) : [])]
         .join(",")
         .split(/[\s,]+/)
@@ -56,13 +56,13 @@ export function loadSettings(options: ConnectionOptions): Settings {
         );
       return urls;
     }),
-    token: reloading(() => {
+    token: reloading("the token", () => {
       const text = (tokenFile ? readSecret(tokenFile) : token || undefined)?.trim().replace(/^Bearer +/i, "");
       if (text !== undefined && !/^[!-~]+$/.test(text))
         throw new UsageError("the token must be one word of printable ASCII characters");
       return text;
     }),
-    tls: reloading(() => ({
+    tls: reloading("the TLS files", () => ({
       ca: caFile && readFileSync(caFile, "utf8"),
       cert: certFile && readFileSync(certFile, "utf8"),
       key: keyFile && readSecret(keyFile),
@@ -99,17 +99,24 @@ export function readSecret(path: string): string {
   return readFileSync(path, "utf8");
 }
 
+export function warnOfFailedReload(what: string, error: unknown): void {
+  console.warn(`assent: cannot reload ${what}, so the previous content stays in use: ${messageOf(error)}`);
+}
+
 /** Calls `load` now, and later at most once a second. If a reload fails, the previous value stays. */
-export function reloading<T>(load: () => T): () => T {
+export function reloading<T>(what: string, load: () => T): () => T {
   let value = load();
+  let loggedError: string | undefined;
   let loadedAt = performance.now();
   return () => {
     if (performance.now() - loadedAt >= 1000) {
       loadedAt = performance.now();
       try {
         value = load();
-      } catch {
-        // The file may be in the middle of being replaced.
+        loggedError = undefined;
+      } catch (error) {
+        if (messageOf(error) !== loggedError) warnOfFailedReload(what, error);
+        loggedError = messageOf(error);
       }
     }
     return value;

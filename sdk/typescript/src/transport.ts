@@ -3,7 +3,7 @@ import https from "node:https";
 import { createSecureContext, rootCertificates } from "node:tls";
 import type { Deadline } from "./deadline.js";
 import { messageOf } from "./errors.js";
-import type { Settings } from "./settings.js";
+import { type Settings, warnOfFailedReload } from "./settings.js";
 
 const MAX_RESPONSE_BYTES = 32 << 20;
 
@@ -94,6 +94,7 @@ export class Transport {
       this.#secure = { agent: new https.Agent({ keepAlive: true, secureContext }), files };
     } catch (error) {
       if (!previous) throw error;
+      warnOfFailedReload("the TLS files", error);
       this.#secure = { agent: previous.agent, files }; // a renewal has replaced the certificate, but not yet its key
     }
     return this.#secure.agent;

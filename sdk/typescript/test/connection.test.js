@@ -53,6 +53,27 @@ test("a token file is reloaded", async (t) => {
   await until(async () => (await assent.get(newId())) && node.headers.authorization === "Bearer second");
 });
 
+test("files that cannot be reloaded are logged once, and their previous content is used", async (t) => {
+  const secure = join(directory, "broken");
+  execFileSync(process.env.ASSENT_BIN, ["secure", "init", secure, "--nodes", "n1=127.0.0.1"]);
+  const names = ["peer-ca.pem", "peer.pem", "peer.key", "token"];
+  const [caFile, certFile, keyFile, tokenFile] = names.map((name) => join(secure, "n1", name));
+  writeFileSync(tokenFile, "first", { mode: 0o600 });
+  const node = await fakeNode(t, createServer({ cert: readFileSync(certFile), key: readFileSync(keyFile) }));
+  const assent = new Assent({ endpoints: `https://127.0.0.1:${node.port}`, caFile, certFile, keyFile, tokenFile });
+  const warn = t.mock.method(console, "warn", () => {});
+  let now = performance.now();
+  t.mock.method(performance, "now", () => now);
+  for (const file of [tokenFile, keyFile]) writeFileSync(file, "not valid");
+  for (let i = 0; i < 3; i++) {
+    now += 2000;
+    await assent.get(newId());
+  }
+  const subjects = warn.mock.calls.map((call) => /cannot reload (.*?),/.exec(call.arguments[0])[1]);
+  assert.deepEqual(subjects.toSorted(), ["the TLS files", "the token"]);
+  assert.equal(node.headers.authorization, "Bearer first");
+});
+
 test("TLS verifies the node, and presents the client's certificate", async (t) => {
   const secure = join(directory, "secure");
   execFileSync(process.env.ASSENT_BIN, ["secure", "init", secure, "--nodes", "n1=127.0.0.1"]);

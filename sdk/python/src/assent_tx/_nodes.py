@@ -276,7 +276,7 @@ class Nodes:
 
     async def _probe(self, url: str, timeout: float) -> _Failure | None:
         """Ask an endpoint for its cluster, without the token."""
-        self._settings.credentials()  # reloads the client certificate
+        self._settings.credentials()  # reloads the CAs and the client certificate
         response = await self._send(url, "GET", "/v1/cluster", {}, None, timeout)
         if isinstance(response, _Failure):
             return _Failure(response.message, silent=response.silent)

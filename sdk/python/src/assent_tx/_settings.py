@@ -52,6 +52,7 @@ class Watched(Generic[T]):
     def __init__(self, setting: str, path: str | os.PathLike[str], read: Callable[[Path], T]):
         self._setting, self._path, self._read = setting, Path(path).expanduser(), read
         self._version = self._stat()
+        self._logged_error: str | None = None
         try:
             self._value = read(self._path)
         except OSError as error:  # without the path, which may be a secret that was given by mistake
@@ -68,9 +69,11 @@ class Watched(Generic[T]):
         if (version := self._stat()) != self._version:
             try:
                 self._value = self._read(self._path)
-                self._version = version
+                self._version, self._logged_error = version, None
             except (OSError, ValueError, UsageError) as error:
-                log.debug("cannot reload %s, so its previous value stays: %s", self._setting, error)
+                if str(error) != self._logged_error:
+                    self._logged_error = str(error)
+                    log.warning("cannot reload %s, so its previous value stays: %s", self._setting, error)
         return self._value
 
 
@@ -108,7 +111,7 @@ class Settings:
             if self._token and urlsplit(url).scheme == "http" and not is_loopback(url):
                 raise UsageError(f"will not send a token to {url} without encryption: use https://, or omit the token")
 
-        self._certificate: Watched[None] | None = None
+        self._tls_files: list[Watched[None]] = []
         self.tls = tls or self._default_tls()
 
     def _default_tls(self) -> ssl.SSLContext:
@@ -116,7 +119,8 @@ class Settings:
             return ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # unused, and loading the system's CAs is slow
         tls = ssl.create_default_context()
         if file := env("ASSENT_ENDPOINTS_CA"):
-            Watched("ASSENT_ENDPOINTS_CA", file, tls.load_verify_locations)
+            # A context cannot drop a CA, so a reload only adds the new ones.
+            self._tls_files.append(Watched("ASSENT_ENDPOINTS_CA", file, tls.load_verify_locations))
         if file := env("ASSENT_CERT"):
             key = env("ASSENT_KEY") or None
 
@@ -125,12 +129,12 @@ class Settings:
                 ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_cert_chain(path, key)
                 tls.load_cert_chain(path, key)
 
-            self._certificate = Watched("ASSENT_CERT or ASSENT_KEY", file, load)
+            self._tls_files.append(Watched("ASSENT_CERT or ASSENT_KEY", file, load))
         return tls
 
     def credentials(self) -> dict[str, str]:
         """Reload the files that have changed, and return the headers that authenticate a request."""
-        if self._certificate:
-            self._certificate.get()
+        for file in self._tls_files:
+            file.get()
         token = self._token.get() if isinstance(self._token, Watched) else self._token
         return {"Authorization": f"Bearer {token}"} if token else {}
