@@ -49,7 +49,7 @@ func methodNamed(name string) *method {
 
 func (g consoleGate) Enter(r *http.Request, name string) (context.Context, console.Viewer, func(), error) {
 	m := methodNamed(name)
-	ctx, err := g.s.gate(r.Context(), m, sender{header: r.Header.Values, tls: r.TLS, address: r.RemoteAddr})
+	ctx, err := g.s.gate(r.Context(), m, senderOf(r))
 	if err != nil {
 		return nil, console.Viewer{}, nil, err
 	}

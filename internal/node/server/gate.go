@@ -12,7 +12,6 @@ import (
 
 	"github.com/assent-tx/assent/internal/node/auth/access"
 	"github.com/assent-tx/assent/internal/node/auth/login"
-	"github.com/assent-tx/assent/internal/node/expiry"
 	"github.com/assent-tx/assent/internal/node/server/rest"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
@@ -65,9 +64,10 @@ func callerOf(ctx context.Context) *caller {
 
 // sender is the protocol-independent information about a request's sender.
 type sender struct {
-	header  func(name string) []string
-	tls     *tls.ConnectionState // nil for a plaintext connection
-	address string
+	header      func(name string) []string
+	tls         *tls.ConnectionState // nil for a plaintext connection
+	address     string
+	connectedAt time.Time // set if tls is
 }
 
 // gate authenticates the caller, and checks its role and rate limit. Every route, page, RPC and stream
@@ -128,7 +128,10 @@ func (s *Server) identify(ctx context.Context, v sender, r rule) (*access.Identi
 	}
 	identity, err := ids.Certificate(v.tls.PeerCertificates[0])
 	if err == nil {
-		s.tls.Expiries.Record(time.Now(), expiry.Holder{Use: wire.ClientCertificate, Name: identity.Name}, "", expiry.Of(v.tls.VerifiedChains))
+		s.recordExpiry(time.Now(), identity.Name, v)
+	} else if v.outlivedCertificate(time.Now()) { // if the client has no renewed certificate, its retry gets 401
+		err = reason.New(reason.NotReady, "retry on a new connection, with the renewed certificate",
+			"the client certificate has expired since this connection was opened")
 	}
 	if err != nil && r.allowAnonymous {
 		return anonymous, nil // a client withholds its token until it has identified the cluster
@@ -167,7 +170,7 @@ func operatorReason(values []string) (string, error) {
 func (s *Server) gated(m *method, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		begin := time.Now()
-		ctx, err := s.gate(r.Context(), m, sender{header: r.Header.Values, tls: r.TLS, address: r.RemoteAddr})
+		ctx, err := s.gate(r.Context(), m, senderOf(r))
 		if err == nil {
 			next.ServeHTTP(w, r.WithContext(ctx))
 			return

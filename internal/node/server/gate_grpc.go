@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 )
@@ -59,12 +58,15 @@ func (s *Server) gateCall(ctx context.Context, m *method) (context.Context, erro
 	v := sender{header: func(name string) []string { return metadata.ValueFromIncomingContext(ctx, name) }}
 	if from, ok := peer.FromContext(ctx); ok {
 		v.address = from.Addr.String()
-		if info, ok := from.AuthInfo.(credentials.TLSInfo); ok {
-			v.tls = &info.State
+		if info, ok := from.AuthInfo.(handshakeInfo); ok {
+			v.tls, v.connectedAt = &info.State, info.at
 		}
 	}
 	in, err := s.gate(ctx, m, v)
 	if err != nil {
+		if c := connectionOf(ctx); c != nil && v.outlivedCertificate(time.Now()) {
+			_ = c.Close() // the client gets UNAVAILABLE, and reconnects
+		}
 		s.setClusterHeader(ctx)
 		p := problemOf(err)
 		s.meters.of("grpc", m.name).done(begin, &p)

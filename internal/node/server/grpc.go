@@ -31,7 +31,9 @@ func (s *Server) newGRPC() *grpc.Server {
 		grpc.Creds(newListenerCredentials()),
 		grpc.MaxConcurrentStreams(uint32(s.limits.MaxRequestsInFlight)),
 		grpc.ConnectionTimeout(s.limits.ReadHeaderTimeout),
-		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionIdle: s.limits.IdleTimeout, Time: time.Minute, Timeout: 20 * time.Second}),
+		grpc.KeepaliveParams(keepalive.ServerParameters{
+			MaxConnectionIdle: s.limits.IdleTimeout, MaxConnectionAge: s.maxGRPCConnectionAge(), Time: time.Minute, Timeout: 20 * time.Second,
+		}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 10 * time.Second, PermitWithoutStream: true}),
 	)
 	for _, service := range grpcServices {

@@ -70,6 +70,8 @@ type Server struct {
 	tls         *TLS
 	idleWorkers chan func() // see spawn
 
+	reconnectInterval time.Duration // only tests change it
+
 	emptyOrderAt atomic.Int64 // Unix time of the latest warnOfEmptyOrder
 
 	noIdempotencyHeader bool
@@ -103,6 +105,7 @@ func New(cfg Config) (*Server, error) {
 		crossOrigin: http.NewCrossOriginProtection(), hosts: cfg.Hosts, tls: cfg.TLS, idleWorkers: make(chan func()), configFile: cfg.ConfigFile,
 		noIdempotencyHeader: cfg.NoIdempotencyHeader, agentsStarted: cfg.AgentsStarted,
 		localCommitsOff: cfg.LocalCommitsOff, hasItsVotes: cfg.HasItsVotes, rolloutBlocker: cfg.RolloutBlocker,
+		reconnectInterval: reconnectInterval,
 	}
 	if s.hosts == nil {
 		s.hosts = NewHosts(HostHint, cfg.Logger)
@@ -122,7 +125,7 @@ func New(cfg Config) (*Server, error) {
 		routes = s.withConsole(routes)
 	}
 	s.http = &http.Server{
-		Handler:           s.hosts.Guard(s.withClusterHeader(routes)),
+		Handler:           s.hosts.Guard(s.withClusterHeader(s.withReconnects(routes))),
 		ReadHeaderTimeout: s.limits.ReadHeaderTimeout,
 		ReadTimeout:       s.limits.ReadTimeout,
 		WriteTimeout:      s.limits.WriteTimeout, // reset when a response is written
@@ -130,6 +133,7 @@ func New(cfg Config) (*Server, error) {
 		MaxHeaderBytes:    16 << 10,
 		ErrorLog:          slog.NewLogLogger(s.log.Handler(), slog.LevelWarn),
 		ConnState:         trackConnState,
+		ConnContext:       withConnectedAt,
 		BaseContext:       func(net.Listener) context.Context { return s.ended },
 	}
 	listen.CloseUnusedAtShutdown(s.http)

@@ -74,6 +74,7 @@ func (l *tlsListener) current(*tls.ClientHelloInfo) (*tls.Config, error) {
 	}
 	if authorities := l.s.tls.ClientAuthorities; authorities != nil {
 		config.ClientAuth, config.ClientCAs = tls.RequestClientCert, authorities()
+		config.SessionTicketsDisabled = true // a resumed session would keep the client's previous certificate
 	}
 	return config, nil
 }
@@ -196,15 +197,20 @@ type listenerCredentials struct {
 	credentials.TransportCredentials
 }
 
+type handshakeInfo struct {
+	credentials.TLSInfo
+	at time.Time
+}
+
 func newListenerCredentials() listenerCredentials {
 	return listenerCredentials{insecure.NewCredentials()}
 }
 
 func (l listenerCredentials) ServerHandshake(c net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	if t, ok := c.(*tlsConn); ok {
-		return c, credentials.TLSInfo{
+		return c, handshakeInfo{at: time.Now(), TLSInfo: credentials.TLSInfo{
 			State: t.state, CommonAuthInfo: credentials.CommonAuthInfo{SecurityLevel: credentials.PrivacyAndIntegrity},
-		}, nil
+		}}, nil
 	}
 	return l.TransportCredentials.ServerHandshake(c)
 }
