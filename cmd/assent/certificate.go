@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"crypto/tls"
 	"crypto/x509"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -14,7 +13,6 @@ import (
 	"github.com/assent-tx/assent/internal/config"
 	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/node/auth/pki"
-	"github.com/assent-tx/assent/internal/node/cluster/peer"
 	"github.com/assent-tx/assent/internal/node/expiry"
 	"github.com/assent-tx/assent/internal/node/server"
 	"github.com/assent-tx/assent/internal/protocol/wire"
@@ -30,13 +28,13 @@ type certificates struct {
 	// nonPeerCAs holds the CAs of clients and services, by flag. A certificate that they sign must never
 	// be accepted as a node's.
 	nonPeerCAs map[string]func() *pki.Bundle
-	expiries   map[string]func() time.Time // by use
+	expiries   map[string]func() expiry.Certificate // by use
 	presented  *expiry.Watch
 }
 
 // addTLS configures TLS for the node's API, its calls to services and its peer port.
 func addTLS(node *node.Config, settings *config.Serve, files *watchedFiles) error {
-	c := &certificates{settings, files, map[string]func() *pki.Bundle{}, map[string]func() time.Time{}, new(expiry.Watch)}
+	c := &certificates{settings, files, map[string]func() *pki.Bundle{}, map[string]func() expiry.Certificate{}, new(expiry.Watch)}
 	node.Cluster.Certificates, node.Cluster.Presented, node.Calls.Expiries = c.expiries, c.presented, c.presented
 	for _, use := range []string{wire.ServiceCertificate, wire.ClientCertificate} {
 		c.registry.MustRegister(presentedGauge{c.presented, use})
@@ -47,14 +45,14 @@ func addTLS(node *node.Config, settings *config.Serve, files *watchedFiles) erro
 	if err := c.participants(node); err != nil {
 		return err
 	}
-	return c.peers(&node.Port)
+	return c.peers(node)
 }
 
 func (c *certificates) api(api *server.Config) error {
 	if c.TLSCert == "" {
 		return nil
 	}
-	own, err := c.pair("api", "--tls-cert, --tls-key", c.TLSCert, c.TLSKey, true, nil)
+	own, err := c.pair("api", "--tls-cert, --tls-key", c.TLSCert, c.TLSKey, true, systemRoots)
 	if err != nil {
 		return err
 	}
@@ -93,7 +91,7 @@ func (c *certificates) participants(node *node.Config) error {
 	if c.ParticipantCert == "" {
 		return nil
 	}
-	own, err := c.pair("participant", "--participant-cert, --participant-key", c.ParticipantCert, c.ParticipantKey, true, nil)
+	own, err := c.pair("participant", "--participant-cert, --participant-key", c.ParticipantCert, c.ParticipantKey, true, systemRoots)
 	if err != nil {
 		return err
 	}
@@ -113,7 +111,7 @@ func (c *certificates) participants(node *node.Config) error {
 	return nil
 }
 
-func (c *certificates) peers(port *peer.Config) error {
+func (c *certificates) peers(node *node.Config) error {
 	if c.Peer == "" || c.PeerCert == "" {
 		return nil
 	}
@@ -121,11 +119,20 @@ func (c *certificates) peers(port *peer.Config) error {
 	if err != nil {
 		return err
 	}
-	own, err := c.pair("peer", "--peer-cert, --peer-key", c.PeerCert, c.PeerKey, c.Identities != "", func(cert *tls.Certificate) error {
-		return verifyPeerCert(cert, nodes().Pool)
-	})
+	const flags = "--peer-cert, --peer-key"
+	cas := func() *x509.CertPool { return nodes().Pool }
+	own, err := c.pair("peer", flags, c.PeerCert, c.PeerKey, c.Identities != "", cas)
 	if err != nil {
 		return err
+	}
+	// A certificate that fails this check is still used, because the CA file may be about to be updated too.
+	loadError, advertised := c.loadErrors[flags], ""
+	c.loadErrors[flags] = func() error { return cmp.Or(loadError(), verifyPeerCert(own(), cas(), advertised)) }
+	node.OnPeerAddress = func(address string) {
+		advertised = address
+		if err := c.loadErrors[flags](); err != nil { // log it: such a node cannot join, so its findings are not visible
+			c.log.Warn("using a certificate despite a problem", "flag", flags, "error", err)
+		}
 	}
 	c.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "assent_peer_certificate_expires_seconds", Help: "Unix time at which the peer certificate expires; 0 if it cannot be read.",
@@ -139,8 +146,9 @@ func (c *certificates) peers(port *peer.Config) error {
 	if err := c.checkPeerOnly(nodes().Certificates); err != nil {
 		return fmt.Errorf("--peer-ca: %s: %w", c.PeerCA, err)
 	}
+	port := &node.Port
 	port.AcceptPlain = c.AcceptPlain
-	port.Authorities = func() *x509.CertPool { return nodes().Pool }
+	port.Authorities = cas
 	port.TLS = &tls.Config{
 		MinVersion: tls.VersionTLS13, ClientAuth: tls.RequireAndVerifyClientCert, SessionTicketsDisabled: true,
 		GetCertificate:       func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return own(), nil },
@@ -153,23 +161,6 @@ func (c *certificates) peers(port *peer.Config) error {
 			}
 			return nil
 		},
-	}
-	return nil
-}
-
-// verifyPeerCert returns an error if cert was not issued by a peer CA. This detects a renewal from the
-// wrong CA early. Other nodes would notice only when they next connect, possibly after every node has
-// been renewed.
-func verifyPeerCert(cert *tls.Certificate, cas *x509.CertPool) error {
-	options := x509.VerifyOptions{Roots: cas, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}
-	for _, der := range cert.Certificate[1:] {
-		if intermediate, err := x509.ParseCertificate(der); err == nil {
-			options.Intermediates.AddCert(intermediate)
-		}
-	}
-	if _, err := cert.Leaf.Verify(options); errors.As(err, new(x509.UnknownAuthorityError)) { // expiry has its own finding
-		return errors.New("the certificate is not signed by a CA in --peer-ca, so other nodes will reject it: " +
-			"renew it from the directory that contains the cluster's CAs")
 	}
 	return nil
 }
@@ -189,11 +180,10 @@ func (c *certificates) checkPeerOnly(cas []*x509.Certificate) error {
 // pair loads a certificate and its key, and reloads them when they change. While a renewal has replaced
 // only one of the two files, the previous pair stays in use.
 //
-// Unless strict is set, a flaw that earlier versions tolerated only causes a warning. If validate is not nil
-// and returns an error, the error is reported but the certificate is still used, because the CA file may
-// be about to be updated too.
+// Unless strict is set, a flaw that earlier versions tolerated only causes a warning. roots returns the CAs that
+// the other end is expected to trust.
 func (c *certificates) pair(
-	use, flags, certFile, keyFile string, strict bool, validate func(*tls.Certificate) error,
+	use, flags, certFile, keyFile string, strict bool, roots func() *x509.CertPool,
 ) (func() *tls.Certificate, error) {
 	latest, err := watchFiles(c.watchedFiles, flags, []string{certFile, keyFile}, func() (*tls.Certificate, error) {
 		cert, pairErr := input.KeyPair(certFile, keyFile)
@@ -212,15 +202,11 @@ func (c *certificates) pair(
 	if !strict {
 		c.watchMode(flags, keyFile)
 	}
-	if validate != nil {
-		c.loadErrors[flags] = func() error { return cmp.Or(latest.Trouble(), validate(latest.Get())) }
-		if err := c.loadErrors[flags](); err != nil { // log it: such a node cannot join, so its findings are not visible
-			c.log.Warn("using a certificate despite a problem", "flag", flags, "error", err)
-		}
-	}
-	c.watchExpiry(use, certFile, func() time.Time { return latest.Fresh().Leaf.NotAfter })
+	c.watchExpiry(use, certFile, func() expiry.Certificate { return expiry.OfOwn(latest.Fresh(), roots()) })
 	return latest.Fresh, nil
 }
+
+func systemRoots() *x509.CertPool { return nil }
 
 // bundle loads a file of CA certificates, and reloads it when it changes.
 func (c *certificates) bundle(flag, file string) (func() *pki.Bundle, error) {
@@ -228,26 +214,26 @@ func (c *certificates) bundle(flag, file string) (func() *pki.Bundle, error) {
 	if err != nil {
 		return nil, fmt.Errorf("--%s: %w", flag, err)
 	}
-	c.watchExpiry(flag, file, func() time.Time {
-		return slices.MinFunc(latest.Fresh().Certificates, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }).NotAfter
-	})
+	c.watchExpiry(flag, file, func() expiry.Certificate { return expiry.Earliest(latest.Fresh().Certificates) })
 	return latest.Fresh, nil
 }
 
 // watchExpiry exports a certificate's expiry time as a metric and in the node's vitals. An expired
 // certificate does not prevent startup: the node can do the rest of its work, and picks up the renewal.
-func (c *certificates) watchExpiry(use, file string, expires func() time.Time) {
-	c.expiries[use] = expires
-	if at := expires(); time.Now().After(at) {
+func (c *certificates) watchExpiry(use, file string, current func() expiry.Certificate) {
+	c.expiries[use] = current
+	if at := current().Expires; time.Now().After(at) {
 		c.log.Warn("a certificate has expired", "file", file, "at", at, "hint", "renew it (assent secure cert); no restart is needed")
 	}
 	options := prometheus.GaugeOpts{Name: expiryMetric, Help: expiryHelp, ConstLabels: prometheus.Labels{"use": use}}
-	c.registry.MustRegister(prometheus.NewGaugeFunc(options, func() float64 { return float64(expires().Unix()) }))
+	c.registry.MustRegister(prometheus.NewGaugeFunc(options, func() float64 { return float64(current().Expires.Unix()) }))
+	options.Name, options.Help = "assent_certificate_notice_seconds", "How long before its expiry a certificate of the node is reported."
+	c.registry.MustRegister(prometheus.NewGaugeFunc(options, func() float64 { return current().Notice.Seconds() }))
 }
 
 const (
 	expiryMetric = "assent_certificate_expiry_timestamp_seconds"
-	expiryHelp   = "Unix time at which a certificate in use expires; for a CA file, services or clients, the earliest expiry."
+	expiryHelp   = "Unix time at which a certificate in use expires; for a chain, a CA file, services or clients, the earliest expiry."
 )
 
 // presentedGauge exports the earliest expiry among the certificates of services or of clients, while one is due.

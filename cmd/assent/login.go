@@ -1,14 +1,17 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
 	"os"
+	"sync"
 
 	"github.com/assent-tx/assent/internal/node/auth/login"
 	"github.com/assent-tx/assent/internal/node/server"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 // configureAuth configures the API's authentication and its audit log. Audit lines go to --audit-log if it is
@@ -22,6 +25,7 @@ func (c *serveCmd) configureAuth(api *server.Config, files *watchedFiles, logOut
 			return fmt.Errorf("--identities: %w", err)
 		}
 		files.watch("--identities", ids.ReloadError)
+		files.watch(wire.IssuersFlag, ids.IssuerError)
 		api.Logins = server.Logins{Identities: ids, Optional: c.AcceptPlain, SubmitRate: c.SubmitRate, SubmitBurst: c.SubmitBurst}
 		api.AuditLog = logOutput
 	}
@@ -33,6 +37,19 @@ func (c *serveCmd) configureAuth(api *server.Config, files *watchedFiles, logOut
 		api.AuditLog = file
 	}
 	return nil
+}
+
+// refreshIssuerKeys fetches the keys of JWT issuers in the background until stop is called. ids may be nil.
+func refreshIssuerKeys(ctx context.Context, ids *login.Identities) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	if ids != nil {
+		running.Go(func() { ids.RefreshKeys(ctx) })
+	}
+	return func() {
+		cancel()
+		running.Wait()
+	}
 }
 
 // auditFile writes the audit log. It reopens the file for each line, so renaming the file rotates it.

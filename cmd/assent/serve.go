@@ -77,6 +77,7 @@ func (c *serveCmd) Run(ctx context.Context, std *streams) error {
 	if err != nil {
 		return err
 	}
+	defer refreshIssuerKeys(ctx, cfg.API.Logins.Identities)()
 	c.warnIfUnprotected(log)
 	go profiles.serve()
 	if err := node.Open(ctx); err != nil {

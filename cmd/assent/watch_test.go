@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/assent-tx/assent/internal/node/auth/login/jwttest"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
@@ -55,4 +57,19 @@ func TestUnusableFilesAreReported(t *testing.T) {
 	told("--peer-cert, --peer-key", "other nodes will reject it", 1)
 	s.write("n1/peer-ca.pem", s.read("peer-ca.pem")+other.read("peer-ca.pem"))
 	told("--peer-cert, --peer-key", "", 0)
+}
+
+func TestANodeStartsAndFetchesKeysWhileItsIssuerIsDown(t *testing.T) {
+	s, sso := newSecured(t), jwttest.Start(t)
+	sso.Down.Store(true)
+	s.write("n1/identities.yaml", s.read("n1/identities.yaml")+
+		fmt.Sprintf("issuers: [{issuer: %q, ca: %q, audience: assent, rules: [{claim: sub, value: shop, roles: [read]}]}]", sso.URL, sso.CA))
+	logged := s.serve()
+	testkit.Await(t, "a fetch has failed before any JWT", func() bool { return logged.Contains("the keys of an issuer cannot be fetched") })
+	if code, body := s.get("https", "/v1/services", sso.Sign(nil), nil); code != 503 {
+		t.Errorf("%d %s", code, body)
+	}
+	if _, metrics := s.get("https", "/metrics", s.token, nil); !strings.Contains(metrics, wire.IssuersFlag) {
+		t.Error("the issuers have no metric")
+	}
 }

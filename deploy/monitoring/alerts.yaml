@@ -430,14 +430,20 @@ groups:
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentmemorylow
 
       - alert: AssentCertificateExpires
-        expr: (assent_certificate_expiry_timestamp_seconds or assent_agent_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
+        expr: |
+          (assent_certificate_expiry_timestamp_seconds or assent_agent_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
+          unless assent_certificate_expiry_timestamp_seconds - time() >= assent_certificate_notice_seconds
+          unless assent_agent_certificate_expiry_timestamp_seconds - time() >= assent_agent_certificate_notice_seconds
         labels: {severity: warning, finding: certificate_expires}
         annotations:
           summary: "The {{ $labels.use }} certificate in use at {{ $labels.instance }} is valid for less than 14 more days"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcertificateexpires
 
       - alert: AssentCertificateExpires
-        expr: (assent_certificate_expiry_timestamp_seconds or assent_agent_certificate_expiry_timestamp_seconds) - time() < 2 * 86400
+        expr: |
+          (assent_certificate_expiry_timestamp_seconds or assent_agent_certificate_expiry_timestamp_seconds) - time() < 2 * 86400
+          unless assent_certificate_expiry_timestamp_seconds - time() >= assent_certificate_notice_seconds
+          unless assent_agent_certificate_expiry_timestamp_seconds - time() >= assent_agent_certificate_notice_seconds
         labels: {severity: critical, finding: certificate_expires}
         annotations:
           summary: "The {{ $labels.use }} certificate in use at {{ $labels.instance }} is valid for less than 2 more days"

@@ -590,6 +590,27 @@ tests:
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcertificateexpires
       - {alertname: AssentCertificateExpires, eval_time: 3m, exp_alerts: []}
 
+  - name: certificates for 24 hours are fresh, and then one has 5 hours left
+    interval: 1m
+    input_series:
+      - {series: 'assent_certificate_expiry_timestamp_seconds{cluster="a", instance="a1", use="api"}', values: 86400 18060}
+      - {series: 'assent_certificate_notice_seconds{cluster="a", instance="a1", use="api"}', values: 21600 21600}
+      - {series: 'assent_agent_certificate_expiry_timestamp_seconds{cluster="a", instance="b1", use="dsn"}', values: 86400 86400}
+      - {series: 'assent_agent_certificate_notice_seconds{cluster="a", instance="b1", use="dsn"}', values: 21600 21600}
+    alert_rule_test:
+      - {alertname: AssentCertificateExpires, eval_time: 0m, exp_alerts: []}
+      - alertname: AssentCertificateExpires
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: certificate_expires, severity: warning, instance: a1, use: api}
+            exp_annotations:
+              summary: "The api certificate in use at a1 is valid for less than 14 more days"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcertificateexpires
+          - exp_labels: {cluster: a, finding: certificate_expires, severity: critical, instance: a1, use: api}
+            exp_annotations:
+              summary: "The api certificate in use at a1 is valid for less than 2 more days"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcertificateexpires
+
   - name: a file is half written for a moment, and later broken for longer
     interval: 1m
     input_series:

@@ -10,6 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/text/input"
 )
 
@@ -60,22 +61,30 @@ func (c *Connection) ReadDSN() (string, error) {
 	return strings.Join(lines, "\n"), nil
 }
 
-// certificateCollectors returns a gauge of the expiry of --dsn-cert. Only the database sees that certificate, so no
+// certificateCollectors returns gauges of the expiry of --dsn-cert. Only the database sees that certificate, so no
 // node can report it.
 func (c *Connection) certificateCollectors() []prometheus.Collector {
 	if c.DSNCert == "" {
 		return nil
 	}
-	return []prometheus.Collector{prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "assent_agent_certificate_expiry_timestamp_seconds", ConstLabels: prometheus.Labels{"use": "dsn"},
-		Help: "Unix time at which --dsn-cert expires; 0 if it cannot be read.",
-	}, func() float64 {
-		cert, err := input.AnyKeyPair(c.DSNCert, c.DSNKey)
-		if err != nil {
-			return 0
-		}
-		return float64(cert.Leaf.NotAfter.Unix())
-	})}
+	gauge := func(name, help string, value func(*x509.Certificate) float64) prometheus.Collector {
+		options := prometheus.GaugeOpts{Name: name, Help: help + "; 0 if it cannot be read.", ConstLabels: prometheus.Labels{"use": "dsn"}}
+		return prometheus.NewGaugeFunc(options, func() float64 {
+			cert, err := input.AnyKeyPair(c.DSNCert, c.DSNKey)
+			if err != nil {
+				return 0
+			}
+			return value(cert.Leaf)
+		})
+	}
+	return []prometheus.Collector{
+		gauge("assent_agent_certificate_expiry_timestamp_seconds", "Unix time at which --dsn-cert expires",
+			func(leaf *x509.Certificate) float64 { return float64(leaf.NotAfter.Unix()) }),
+		gauge("assent_agent_certificate_notice_seconds", "How long before its expiry --dsn-cert is reported",
+			func(leaf *x509.Certificate) float64 {
+				return wire.CertificateNotice(leaf.NotAfter.Sub(leaf.NotBefore)).Seconds()
+			}),
+	}
 }
 
 // UsesTLS reports whether a flag names a file for TLS. The agent must then use TLS, whatever the DSN says.

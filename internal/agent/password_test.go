@@ -62,5 +62,9 @@ func TestExpiryOfTheDatabaseCertificateIsExported(t *testing.T) {
 		if got, want := int64(testutil.ToFloat64(gauge)), now.Add(lifetime).Unix(); got != want {
 			t.Errorf("valid for %v: got %d, want %d", lifetime, got, want)
 		}
+		leaf := testkit.Must(pair.TLS()).Leaf
+		if got, want := testutil.ToFloat64(c.certificateCollectors()[1]), leaf.NotAfter.Sub(leaf.NotBefore).Seconds()/4; got != want {
+			t.Errorf("valid for %v: the notice is %v, want %v", lifetime, got, want)
+		}
 	}
 }

@@ -60,7 +60,8 @@ func (c *Cluster) OwnVitals() (wire.Vitals, error) {
 	v.Memory = c.ownMemory(r)
 	v.Disk.Size, v.Disk.Free, v.Disk.MinFree = r.log.DiskSpace()
 	for _, use := range slices.Sorted(maps.Keys(c.cfg.Certificates)) {
-		v.Certificates = append(v.Certificates, wire.Certificate{Use: use, Expires: c.cfg.Certificates[use]()})
+		own := c.cfg.Certificates[use]()
+		v.Certificates = append(v.Certificates, wire.Certificate{Use: use, Expires: own.Expires, Notice: own.Notice})
 	}
 	v.Presented = c.cfg.Presented.Due(time.Now())
 	v.Unusable, v.Exposed = failingFiles(c.cfg.Files), failingFiles(c.cfg.Exposed)

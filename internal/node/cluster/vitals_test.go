@@ -40,14 +40,16 @@ func TestVitalsIncludeOlderAndUnresponsiveMembers(t *testing.T) {
 	expires := time.Date(2040, 1, 1, 0, 0, 0, 0, time.UTC)
 	open.change = func(c *node.Config) {
 		c.Protection, c.Log.MinFreeBytes = wire.ProtectionNone, 5
-		c.Cluster.Certificates = map[string]func() time.Time{"api": func() time.Time { return expires }}
+		c.Cluster.Certificates = map[string]func() expiry.Certificate{
+			"api": func() expiry.Certificate { return expiry.Certificate{Expires: expires, Notice: time.Hour} },
+		}
 	}
 	old.lacks = []string{"vitals"}
 	w.startAll()
 	old.full.Store(true)
 	w.await("a member reports its vitals", func() bool {
 		v := at.vitalsOf(open)
-		return v.Responded && v.Disk.MinFree == 5 && slices.Equal(v.Certificates, []wire.Certificate{{Use: "api", Expires: expires}})
+		return v.Responded && v.Disk.MinFree == 5 && slices.Equal(v.Certificates, []wire.Certificate{{Use: "api", Expires: expires, Notice: time.Hour}})
 	})
 	w.await("an older member's status is used", func() bool {
 		v := at.vitalsOf(old)

@@ -1,25 +1,21 @@
-// Package expiry remembers which services and clients present a certificate that is about to expire. The node does not
-// have their files, so it knows only what their handshakes show.
+// Package expiry decides when a certificate is about to expire, and remembers which services and clients present such a
+// certificate. The node does not have their files, so it knows only what their handshakes show.
 package expiry
 
 import (
 	"cmp"
+	"crypto/tls"
 	"crypto/x509"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/assent-tx/assent/internal/node/auth/pki"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 const (
-	// maxNotice is how long before its end a certificate is reported, at most.
-	maxNotice = 14 * 24 * time.Hour
-	// Issuers of short-lived certificates renew them after half or two thirds of their lifetime. So a certificate
-	// is reported only in the last quarter, or theirs would be reported all the time.
-	noticeShare = 4
-
 	// Recheck is how often a certificate that is about to expire should be seen while it is in use.
 	Recheck = 20 * time.Second
 	// replacedAfter is how long a certificate must be absent, once its holder has shown another one. Until then,
@@ -43,13 +39,29 @@ type Certificate struct {
 // node watches its own CA files.
 func Of(chains [][]*x509.Certificate) (best Certificate) {
 	for _, chain := range chains {
-		presented := chain[:max(len(chain)-1, 1)]
-		first := slices.MinFunc(presented, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
-		if first.NotAfter.After(best.Expires) {
-			best = Certificate{first.NotAfter, min(first.NotAfter.Sub(first.NotBefore)/noticeShare, maxNotice)}
+		if first := Earliest(chain[:max(len(chain)-1, 1)]); first.Expires.After(best.Expires) {
+			best = first
 		}
 	}
 	return best
+}
+
+// OfOwn returns the Certificate of a chain that the node presents. If the chain leads to one of the roots, certificates
+// that it does not need are ignored, such as an obsolete cross-certificate. If roots is nil, the system's CAs apply.
+func OfOwn(cert *tls.Certificate, roots *x509.CertPool) Certificate {
+	all := append(pki.Intermediates(cert), cert.Leaf)
+	if len(all) > 1 {
+		if chains, err := pki.Verify(cert, roots, x509.ExtKeyUsageAny); err == nil {
+			return Of(chains)
+		}
+	}
+	return Earliest(all)
+}
+
+// Earliest returns the Certificate that expires first. certs must not be empty.
+func Earliest(certs []*x509.Certificate) Certificate {
+	first := slices.MinFunc(certs, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
+	return Certificate{first.NotAfter, wire.CertificateNotice(first.NotAfter.Sub(first.NotBefore))}
 }
 
 // Due reports whether the certificate is about to expire, or has expired.

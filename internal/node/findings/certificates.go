@@ -1,6 +1,7 @@
 package findings
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -8,19 +9,19 @@ import (
 )
 
 const (
-	expiryWarning  = 14 * day
+	expiryWarning  = wire.MaxCertificateNotice
 	expiryCritical = 2 * day
 )
 
-// certificates reports the node's earliest-expiring certificate, if it expires soon or has expired.
+// certificates reports the earliest of the node's certificates that expire soon or have expired.
 func (s *Snapshot) certificates(v *wire.Vitals) []Finding {
-	if len(v.Certificates) == 0 {
+	due := slices.DeleteFunc(slices.Clone(v.Certificates), func(c wire.Certificate) bool {
+		return c.Expires.Sub(s.At) >= cmp.Or(c.Notice, expiryWarning)
+	})
+	if len(due) == 0 {
 		return nil
 	}
-	c := slices.MinFunc(v.Certificates, func(a, b wire.Certificate) int { return a.Expires.Compare(b.Expires) })
-	if c.Expires.Sub(s.At) >= expiryWarning {
-		return nil
-	}
+	c := slices.MinFunc(due, func(a, b wire.Certificate) int { return a.Expires.Compare(b.Expires) })
 	f := s.expiring(v.Name, "The "+c.Use+" certificate of node "+v.Name, c.Expires)
 	f.Remedies = renewals("the node", "assent secure cert FOLDER --node "+v.Name)
 	return []Finding{f}

@@ -446,6 +446,16 @@ var cases = []struct {
 	{"valid", "", "", func(w *world) { w.expires(expiryWarning) }},
 	{"expires", "warning certificate_expires n1", "peer certificate of node n1 expires in 5 days", func(w *world) { w.expires(5 * day) }},
 	{"expired", "critical certificate_expires n1", "expired 2 h ago", func(w *world) { w.expires(-2 * time.Hour) }},
+	{"short-lived and fresh", "", "", func(w *world) {
+		w.vitals[0].Certificates = []wire.Certificate{{Use: "api", Expires: ago(-day), Notice: day / 4}}
+	}},
+	{"a short-lived certificate hides no other", "warning certificate_expires n1", "peer certificate", func(w *world) {
+		w.expires(5 * day)
+		w.vitals[0].Certificates[0] = wire.Certificate{Use: "api", Expires: ago(-day), Notice: day / 4}
+	}},
+	{"an issuer is down", "warning file_unusable n2", "cannot fetch the keys of a JWT issuer", func(w *world) {
+		w.vitals[1].Unusable = []wire.UnusableFile{{Flag: wire.IssuersFlag, Why: "503"}}
+	}},
 	{"a service's certificate", "warning certificate_expires service a", "service a at b:1 expires in 3 days", func(w *world) {
 		w.vitals[0].Presented = []wire.PresentedCertificate{{Use: "service", Holder: "a", Address: "a:1", Expires: ago(-5 * day)}}
 		w.vitals[1].Presented = []wire.PresentedCertificate{{Use: "service", Holder: "a", Address: "b:1", Expires: ago(-3 * day)}}

@@ -54,7 +54,16 @@ func unusableFiles(v *wire.Vitals) []Finding {
 		Affected: []Affected{{Text: "Revocations and renewals in these files may not have taken effect, and the node may fail to restart."}},
 		Remedies: []Remedy{{Case: "A file was changed", Advice: "Correct it. No restart is needed."}},
 	}
+	if len(v.Unusable) == 1 && v.Unusable[0].Flag == wire.IssuersFlag { // the files themselves are in effect
+		f.Cause, f.Affected, f.Remedies = "Node "+v.Name+" cannot fetch the keys of a JWT issuer", nil, nil
+		f.Outlook = "The node keeps retrying. It loses the keys that it has if it restarts."
+	}
 	for _, file := range v.Unusable {
+		if file.Flag == wire.IssuersFlag {
+			f.Remedies = append(f.Remedies,
+				Remedy{Case: "The issuer is down or unreachable", Advice: "Restore it before you restart a node."},
+				Remedy{Case: "The issuer's entry is wrong or obsolete", Advice: "Correct or remove it in the identities file."})
+		}
 		f.Affected = append(f.Affected, Affected{Text: file.Flag + ": " + file.Why})
 	}
 	return []Finding{f}

@@ -117,10 +117,12 @@ type Disk struct {
 	MinFree uint64 `json:"MinFree"` // new transactions are rejected when Free is below this
 }
 
-// Certificate describes a certificate in use, or the first one to expire in a CA file.
+// Certificate describes the first certificate to expire in a chain that is in use, or in a CA file.
 type Certificate struct {
 	Use     string    `json:"Use"` // api, peer, participant, client-ca, peer-ca or participant-ca
 	Expires time.Time `json:"Expires"`
+	// Notice is how long before Expires the certificate is reported. Older nodes omit it, which means MaxCertificateNotice.
+	Notice time.Duration `json:"Notice,omitzero"`
 }
 
 // PresentedCertificate is the certificate of a service or a client that is about to expire, or has expired.

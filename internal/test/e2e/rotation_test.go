@@ -5,6 +5,7 @@ package e2e
 import (
 	"context"
 	"crypto/tls"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -19,20 +20,25 @@ import (
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/demo/ledger"
+	"github.com/assent-tx/assent/internal/node/auth/login/jwttest"
 	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
-// rotation is a protected cluster with two ledgers. Its clients are "shop", with a token, and
-// "till", with a certificate.
+// rotation is a protected cluster with two ledgers. Its clients are "shop", with a token,
+// "till", with a certificate, and a monitor with JWTs.
 type rotation struct {
 	*cluster
 	books    map[string]*child
 	underWay sync.RWMutex // read-locked by each request of the shop
+	sso      *jwttest.Issuer
+	// replacing keeps the monitor out of the instants in which a node's key has been replaced but its certificate has not,
+	// or in which the issuer withdraws the key of the JWT in flight.
+	replacing sync.Mutex
 }
 
 // TestSecretRotationUnderLoadFailsNoRequest replaces every secret of a cluster under load, without a restart: tokens, all
-// certificates, both CAs and the signing key. No request or call to a service may fail.
+// certificates, both CAs, the signing key and an issuer's key. No request or call to a service may fail, and no finding may appear.
 // Afterwards each old secret is rejected where its successor is accepted.
 func TestSecretRotationUnderLoadFailsNoRequest(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
@@ -41,8 +47,10 @@ func TestSecretRotationUnderLoadFailsNoRequest(t *testing.T) {
 	r := &rotation{cluster: clusterOf(t, serveproc.NewPlainCluster, 1, "--election-timeout", "3s", "--prepare-timeout", "1m", "--finish-timeout", "1m")}
 	r.protect(ctx, "submit:bank-*")
 	r.certify(ctx, "client", "till")
+	r.sso = jwttest.Start(t)
 	r.distribute("identities.yaml", contentOf(t, r.secrets.File("n1", "identities.yaml"))+
-		"  - {name: till, roles: [\"submit:bank-*\", read], certificates: [till]}\n")
+		"  - {name: till, roles: [\"submit:bank-*\", read], certificates: [till]}\n"+
+		fmt.Sprintf("issuers: [{issuer: %q, ca: %q, audience: assent, rules: [{claim: sub, value: shop, roles: [read]}]}]\n", r.sso.URL, r.sso.CA))
 	r.start(ctx)
 	r.books = r.coveredBooks(ctx)
 	old := &serveproc.Secrets{Dir: filepath.Join(r.dir, "old"), Token: r.secrets.Token}
@@ -52,7 +60,10 @@ func TestSecretRotationUnderLoadFailsNoRequest(t *testing.T) {
 	oldTokens, oldSignature := []string{old.Token, r.shop, contentOf(t, r.tokenFile("bank-a"))}, r.signed(ctx)
 
 	l := r.work(ctx)
+	stopMonitor := r.monitor(ctx)
+	defer stopMonitor()
 	r.rotate(ctx)
+	stopMonitor()
 	l.stop()
 	r.nothingFailed(ctx)
 
@@ -122,6 +133,65 @@ func (r *rotation) work(ctx context.Context) *load {
 	return l
 }
 
+func (r *rotation) replace(do func()) {
+	r.replacing.Lock()
+	defer r.replacing.Unlock()
+	do()
+}
+
+// monitor waits until the cluster has settled. It then fails the test if a node reports a problem before stop returns.
+func (r *rotation) monitor(ctx context.Context) (stop func()) {
+	testkit.EventuallyContext(ctx, r.t, func() error { return r.checkFindings(ctx) })
+	stopping := make(chan struct{})
+	var running sync.WaitGroup
+	running.Go(func() {
+		for last := false; !last; {
+			select {
+			case <-stopping:
+				last = true
+			case <-time.After(noticedWithin / 4):
+			}
+			if err := r.checkFindings(ctx); err != nil {
+				r.t.Error(err)
+				return
+			}
+		}
+	})
+	return sync.OnceFunc(func() {
+		close(stopping)
+		running.Wait()
+	})
+}
+
+// checkFindings reads the findings of every node with a new JWT. It ignores log_slow, which depends on the machine.
+func (r *rotation) checkFindings(ctx context.Context) error {
+	r.replacing.Lock()
+	defer r.replacing.Unlock()
+	config, err := r.secrets.TLS()
+	if err != nil {
+		return err
+	}
+	transport := &serveproc.Bearer{Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}, Token: r.sso.Sign(nil)}
+	for _, n := range r.Nodes {
+		status, body, err := testkit.Request{URL: n.URL + "/v1/findings", Transport: transport}.Do(ctx)
+		if err != nil {
+			return err
+		}
+		var list struct {
+			Findings []struct{ Severity, Kind, Cause string }
+		}
+		if status != http.StatusOK || json.Unmarshal([]byte(body), &list) != nil {
+			return fmt.Errorf("%s: %d %s", n.Name, status, body)
+		}
+		for _, f := range list.Findings {
+			if (f.Severity == "warning" || f.Severity == "critical") && f.Kind != "log_slow" {
+				return fmt.Errorf("%s reports %v", n.Name, f)
+			}
+		}
+	}
+	return nil
+}
+
 // noticedWithin is the documented time for a changed file to take effect. The test allows no
 // more.
 const noticedWithin = time.Second
@@ -167,9 +237,12 @@ func (r *rotation) rotate(ctx context.Context) {
 		replaceFile(t, filepath.Join(r.secrets.Dir, name), contentOf(t, filepath.Join(next.Dir, name)))
 	}
 	for _, n := range r.Nodes {
-		r.certify(ctx, "node", n.Name)
+		r.replace(func() {
+			command(ctx, t, r.binary, "wrote", "secure", "cert", r.secrets.Dir, "--node", n.Name, "--valid-for", "24h")
+		})
 		r.goesOn(ctx)
 	}
+	r.replace(r.sso.Rotate)
 	r.certify(ctx, "client", "till")
 	for name := range r.books {
 		r.certify(ctx, "service", name)

@@ -15,7 +15,6 @@ import (
 	"net/url"
 	"path/filepath"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/coreos/go-oidc/v3/oidc"
@@ -115,56 +114,11 @@ func (t *table) connect(file string, before *table, log *slog.Logger) error {
 }
 
 const (
-	keysMaxAge       = 5 * time.Minute // maximum age of cached keys; bounds how late a withdrawn key is noticed
-	minFetchInterval = 2 * time.Second // minimum interval between fetches, however many invalid JWTs arrive
-	fetchTimeout     = 3 * time.Second
-	maxTokenBytes    = 64 << 10
+	fetchTimeout  = 3 * time.Second
+	maxTokenBytes = 64 << 10
 
 	kubernetesKeysPath = "/openid/v1/jwks"
 )
-
-// keyCache caches an issuer's public keys. oidc.RemoteKeySet is unsuitable: it contacts the issuer for every bad
-// signature, and otherwise trusts a withdrawn key indefinitely.
-type keyCache struct {
-	issuer, ca, tokenFile string
-	log                   *slog.Logger
-
-	mu        sync.Mutex
-	set       *oidc.StaticKeySet
-	lastFetch time.Time
-	fetching  chan struct{} // closed when the fetch in flight ends; nil if there is none
-}
-
-// get returns the keys, and fetches them first unless the last attempt was within maxAge. The previous keys
-// stay in use while the issuer is unreachable. It returns nil if no fetch has ever succeeded.
-func (k *keyCache) get(ctx context.Context, now time.Time, maxAge time.Duration) *oidc.StaticKeySet {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.set == nil {
-		maxAge = minFetchInterval
-	}
-	if now.Sub(k.lastFetch) < maxAge {
-		return k.set
-	}
-	if done := k.fetching; done != nil {
-		k.mu.Unlock()
-		<-done // takes at most fetchTimeout
-		k.mu.Lock()
-		return k.set
-	}
-	k.fetching = make(chan struct{})
-	k.mu.Unlock()
-	set, err := k.fetch(context.WithoutCancel(ctx)) // other callers are waiting for this fetch
-	k.mu.Lock()
-	if err == nil {
-		k.set = set
-	} else {
-		k.log.Warn("the keys of an issuer cannot be fetched", "issuer", k.issuer, "error", fmt.Sprintf("%.500v", err))
-	}
-	close(k.fetching)
-	k.lastFetch, k.fetching = now, nil
-	return k.set
-}
 
 func (k *keyCache) client() (*http.Client, error) {
 	config := &tls.Config{MinVersion: tls.VersionTLS12}

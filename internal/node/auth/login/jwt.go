@@ -82,22 +82,31 @@ var algorithms = []string{
 // verify validates a JWT. It does not return the library's errors, because they quote the token.
 func (i *issuer) verify(ctx context.Context, token string, now time.Time) (*oidc.IDToken, error) {
 	config := &oidc.Config{ClientID: i.Audience, SupportedSigningAlgs: algorithms, Now: func() time.Time { return now }}
-	for _, maxAge := range []time.Duration{keysMaxAge, minFetchInterval} { // the second attempt picks up a new key
-		keys := i.keys.get(ctx, now, maxAge)
-		if keys == nil {
+	keys := i.keys.current()
+	valid, err := oidc.NewVerifier(i.URL, keys, config).Verify(ctx, token)
+	if err != nil && !isSignedBy(ctx, keys, token) { // the issuer may have a new key
+		fetchErr := i.keys.fetchOnDemand(ctx, now)
+		if latest := i.keys.current(); latest != keys {
+			valid, err = oidc.NewVerifier(i.URL, latest, config).Verify(ctx, token)
+		}
+		if err != nil && fetchErr != nil {
 			return nil, reason.New(reason.NotReady, "retry; see the coordinator's log for the cause",
 				"the keys of the JWT's issuer cannot be fetched")
 		}
-		valid, err := oidc.NewVerifier(i.URL, keys, config).Verify(ctx, token)
-		if err == nil {
-			return valid, nil
-		}
-		if expired, ok := errors.AsType[*oidc.TokenExpiredError](err); ok {
-			return nil, reason.New(reason.Unauthenticated, "get a new one", "the JWT expired at %s", expired.Expiry.UTC().Format(time.RFC3339))
-		}
+	}
+	if err == nil {
+		return valid, nil
+	}
+	if expired, ok := errors.AsType[*oidc.TokenExpiredError](err); ok {
+		return nil, reason.New(reason.Unauthenticated, "get a new one", "the JWT expired at %s", expired.Expiry.UTC().Format(time.RFC3339))
 	}
 	return nil, reason.New(reason.Unauthenticated, "get one for the audience "+strconv.Quote(i.Audience),
 		"the JWT has a wrong signature or audience, or is not valid yet")
+}
+
+func isSignedBy(ctx context.Context, keys *oidc.StaticKeySet, token string) bool {
+	_, err := keys.VerifySignature(ctx, token)
+	return err == nil
 }
 
 // identify builds the identity for verified claims. It prefixes the name with the issuer. Otherwise a subject

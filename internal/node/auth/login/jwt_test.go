@@ -103,11 +103,11 @@ func TestJWTLoginFollowsIssuerOutagesAndKeyRotation(t *testing.T) {
 	callers.Wait()
 
 	sso.Down.Store(true)
-	b.passed += keysMaxAge
+	b.tick(keysMaxAge)
 	b.expect("down again", second, "sso#shop")
 	sso.Down.Store(false)
 	sso.Rotate()
-	b.passed += keysMaxAge
+	b.tick(keysMaxAge)
 	b.expect("withdrawn key", second, refused)
 }
 
@@ -157,7 +157,7 @@ func TestRulesThatCannotMatchAreReported(t *testing.T) {
 		`claim: scope, value: "read:*"`:           "",
 		`claim: "https://a.test/x", value: "a,b"`: "",
 	} {
-		logged := open(t, "issuers:\n- issuer: https://sso.invalid\n  audience: a\n  name-claim: email\n  rules:\n  - {roles: [read], "+rule+"}").logged.String()
+		logged := open(t, "issuers:\n- issuer: https://127.0.0.1:1\n  audience: a\n  name-claim: email\n  rules:\n  - {roles: [read], "+rule+"}").logged.String()
 		if warned := strings.Contains(logged, "level=WARN") && strings.Contains(logged, "line 6: "); warned != (want != "") || !strings.Contains(logged, want) {
 			t.Errorf("{%s}: want %q, logged %s", rule, want, logged)
 		}
@@ -183,7 +183,7 @@ func TestIssuerKeysAreFetchedWithTheTokenFile(t *testing.T) {
 	sso.Token.Store(new("secret-2"))
 	sso.Rotate()
 	b.passed += minFetchInterval
-	b.expect("expired token", sso.Sign(nil), refused)
+	b.expect("expired token", sso.Sign(nil), string(reason.NotReady))
 	testkit.NoError(t, os.WriteFile(file, []byte("secret-2"), 0))
 	b.passed += minFetchInterval
 	b.expect("rotated token", sso.Sign(nil), "sso#shop")

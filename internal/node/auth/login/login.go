@@ -46,7 +46,7 @@ type Identities struct {
 }
 
 // Open reads the identities file. If the file later becomes unusable, the error is logged and the last valid
-// content stays in effect.
+// content stays in effect. Open contacts no issuer: see RefreshKeys.
 func Open(file string, log *slog.Logger) (*Identities, error) {
 	ids := &Identities{file: file, log: log, now: time.Now, misses: rate.NewLimiter(20, 20)}
 	ids.table.Store(&table{})
@@ -188,7 +188,8 @@ func (ids *Identities) Untrusted(leaf *x509.Certificate) error {
 	if err := ids.checkValidity(leaf); err != nil {
 		return err
 	}
-	return reason.New(reason.Unauthenticated, "use one signed by the CA in --client-ca", "the client certificate is not trusted")
+	return reason.New(reason.Unauthenticated, "use one that is signed by the CA in --client-ca, and has the usage clientAuth",
+		"the client certificate is not trusted")
 }
 
 func (ids *Identities) checkValidity(leaf *x509.Certificate) error {

@@ -135,9 +135,9 @@ func TestInvalidIdentityFilesAreRejected(t *testing.T) {
 		{"identities: [{name: a, roles: [submit:bank,hotel]}]", "in quotes"},
 		{"identities: [{name: a, roles: [submit:bank,admin]}]", "in quotes"},
 		{"issuers: [{issuer: 'http://sso.invalid', audience: a, " + rules, "https://"},
-		{"issuers: [{issuer: 'https://sso.invalid', " + rules, "no audience"},
-		{"issuers: [{issuer: 'https://sso.invalid', audience: a, ca: gone.pem, " + rules, "gone.pem"},
-		{"issuers: [{issuer: 'https://sso.invalid', audience: a, rules: [{roles: [admin]}]}]", "claim, value"},
+		{"issuers: [{issuer: 'https://127.0.0.1:1', " + rules, "no audience"},
+		{"issuers: [{issuer: 'https://127.0.0.1:1', audience: a, ca: gone.pem, " + rules, "gone.pem"},
+		{"issuers: [{issuer: 'https://127.0.0.1:1', audience: a, rules: [{roles: [admin]}]}]", "claim, value"},
 	} {
 		file := fileWith(t, c[0])
 		_, err := Open(file, slog.New(slog.DiscardHandler))
@@ -157,7 +157,7 @@ func TestInvalidIdentityFilesAreRejected(t *testing.T) {
 func TestErrorsNameLineAndCause(t *testing.T) {
 	const (
 		shop = "identities:\n- name: shop\n"
-		sso  = "issuers:\n- issuer: https://sso.invalid\n  audience: a\n  rules:\n  - {claim: a, value: b, roles: read}\n"
+		sso  = "issuers:\n- issuer: https://127.0.0.1:1\n  audience: a\n  rules:\n  - {claim: a, value: b, roles: read}\n"
 	)
 	for text, want := range map[string]string{
 		shop + "  # caf\xe9\n":                             "line 3 is not UTF-8",
@@ -170,7 +170,7 @@ func TestErrorsNameLineAndCause(t *testing.T) {
 		sso + "  - {claim: a, value: [b, c], roles: read}": `line 6: "value" must be one plain value`,
 		sso + "  - {claim: a, roles: read}":                "line 6: rule 2",
 		sso + "- issuer: sso.invalid":                      "line 6: issuer 2",
-		sso + "  token-file: gone":                         "line 2: issuer https://sso.invalid: token-file",
+		sso + "  token-file: gone":                         "line 2: issuer https://127.0.0.1:1: token-file",
 		sso + "  token-file: eyJhbGciOiJub25lIn0.e30.c2ln": "line 2: issuer 1: its token-file is a token",
 	} {
 		_, err := Open(fileWith(t, text), slog.New(slog.DiscardHandler))
