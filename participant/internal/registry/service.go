@@ -120,11 +120,15 @@ func Retry(
 			return Acceptance{}, fmt.Errorf("register %s: %w", service, err)
 		}
 		var rejected *rejectedError
-		if !errors.As(err, &rejected) {
-			failures.Report(nodes.Logger(), err, message, "service", service)
-		} else if rejected.text != logged {
+		if errors.As(err, &rejected) && rejected.text != logged {
 			logged = rejected.text
-			logging.OrDefault(nodes.Logger()).WarnContext(ctx, message, "service", service, "error", logged)
+			log := nodes.Logger()
+			if IsDefinite(err) {
+				log = logging.OrDefault(log)
+			}
+			log.WarnContext(ctx, message, "service", service, "error", logged)
+		} else if !IsDefinite(err) {
+			failures.Report(nodes.Logger(), err, message, "service", service)
 		}
 		timer := time.NewTimer(backoff.Jitter(delay, rand.Uint64()))
 		select {
