@@ -4,14 +4,14 @@ import (
 	"io"
 	"log/slog"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"github.com/assent-tx/assent/internal/test/support/bubble"
 	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 func TestOnlyLastingFailuresAreWarnings(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var s Streak
 		var logged testkit.LogBuffer
 		log := slog.New(slog.NewTextHandler(&logged, nil))
