@@ -322,7 +322,8 @@ hazards unless their participants confirm a commit: assent recovery list says wh
 message is undelivered, resolve all hazards, and then take the backup.
 
 The restored cluster has no record of what happened after the backup. Transactions that ended
-since then are unknown to it, and their IDs are rejected as expired rather than run again. Restore
+since then are unknown to it, and their IDs are rejected as expired rather than run again. The
+exception is an ID that a wrong clock has dated after the restore, which can run again. Restore
 the participants to the same point in time, or reconcile them: docs/guides/backup.md, "Backup and
 restore". The restored cluster's fencing tokens are greater than all those of the old cluster.`
 }
@@ -501,9 +502,10 @@ Once the cluster and the services are running, do what this list says:
 
   assent recovery list
 
-Transactions that began after the backup are unknown, and their IDs do not run again. But their
-idempotency keys, and those that were only in the history, can run again. Before clients
-reconnect, read docs/guides/backup.md, "Backup and restore".
+Transactions that began after the backup are unknown, and their IDs do not run again, unless a
+wrong clock has dated them after this restore. But their idempotency keys, and those that were only
+in the history, can run again. Before clients reconnect, read docs/guides/backup.md,
+"Backup and restore".
 `)
 	_, err := io.WriteString(out, text.String())
 	return err
