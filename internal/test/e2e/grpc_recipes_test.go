@@ -93,7 +93,8 @@ func TestGRPCRecipes(t *testing.T) {
 			}
 			create := `{"service":"` + service + `","action":"create","payload":{"name":`
 			for i, payload := range c.payloads {
-				operations, want := create+payload+`}}`, `"state":"committed"`
+				name, _, _ := strings.Cut(payload, ",")
+				operations, want := create+payload+`},"locks":[{"key":`+name+`}]}`, `"state":"committed"`
 				if i > 0 {
 					operations, want = operations+","+create+`""}}`, `"state":"aborted"`
 				}
