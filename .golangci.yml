@@ -114,7 +114,7 @@ linters:
         linters: [forbidigo]
         text: main alone exits
       # Test beds end with their process, not with a context.
-      - path: ^internal/(bench|demo|testbed|test/support)/
+      - path: ^internal/(bench|demo|testbed|test/support|test/transitions)/
         linters: [noctx]
 
 issues:

@@ -95,8 +95,8 @@ func TestSlowDisksElectALeader(t *testing.T) {
 			c.wires.isolate(c.second.id, false)
 		}},
 	} {
-		for _, ms := range []time.Duration{300, 600, 1200, 2400} {
-			delay := ms * time.Millisecond
+		for _, ms := range []int{300, 600, 1200, 2400} {
+			delay := time.Duration(ms) * time.Millisecond
 			t.Run(fmt.Sprint(scenario.name, "/", delay), func(t *testing.T) {
 				bubble.Test(t, func(t *testing.T) {
 					c := newSlowCluster(t)
