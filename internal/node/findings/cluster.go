@@ -70,7 +70,7 @@ func (s *Snapshot) noLeader(down []string) Finding {
 			{Text: "Services, waits and hazards cannot be read, so there may be other problems."},
 		},
 		NotAffected: "No decision is lost as long as the nodes keep their data.",
-		Outlook:     "A leader is elected within seconds once a quorum of voters can reach each other.",
+		Outlook:     "A leader is usually elected within seconds once a quorum of voters can reach each other.",
 	}
 	if n := len(down); n > 0 {
 		f.Cause += ": " + joinNames(down) + plural(n, " is down", " are down")

@@ -1,6 +1,7 @@
 package replog
 
 import (
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
@@ -59,16 +60,49 @@ func (g *group) observeWrite(took time.Duration) {
 //
 // The denial must end with the write. A voter with a longer log may need the pre-vote to reach this node's term.
 func (g *group) deniesPreVotes() bool {
+	return g.scaledTimeout() > 0 && g.isCandidate() && g.store.writing.Load() != 0
+}
+
+// scaledTimeout returns the election timeout if slow writes have raised it, and otherwise 0.
+func (g *group) scaledTimeout() time.Duration {
 	w := &g.writeTimes
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.applied > g.log.cfg.electionTimeout() && g.isCandidate() && g.store.writing.Load() != 0
+	if w.applied <= g.log.cfg.electionTimeout() {
+		return 0
+	}
+	return w.applied
 }
 
 // electionTransport waits for the votes of members with slow disks.
 type electionTransport struct {
 	*heartbeatTransport
 	group *group
+}
+
+// RequestPreVote implements raft.WithPreVote. The library asks once per election timeout. If that timeout is scaled,
+// RequestPreVote keeps asking at the configured pace: a pre-vote writes nothing, so a slow write must not delay the next.
+func (t electionTransport) RequestPreVote(
+	id raft.ServerID, target raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
+) error {
+	g := t.group
+	roundEnd := time.Now().Add(2 * g.scaledTimeout()) // the library's timer is random, up to twice the timeout
+	for {
+		err := t.transport.RequestPreVote(id, target, args, resp)
+		settled := err == nil && (resp.Granted || resp.Term > args.Term)
+		if settled || !time.Now().Before(roundEnd) {
+			return err
+		}
+		pause := g.log.cfg.electionTimeout()
+		select {
+		case <-time.After(pause + rand.N(pause)):
+		case <-g.log.closing:
+			return err
+		}
+		if !g.isCandidate() || g.raft.CurrentTerm() >= args.Term {
+			return err
+		}
+	}
 }
 
 // RequestVote implements raft.Transport. It repeats a request that timed out, for as long as the vote may be needed.

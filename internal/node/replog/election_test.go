@@ -117,6 +117,23 @@ func TestSlowDisksElectALeader(t *testing.T) {
 	}
 }
 
+// Only first can win, because second lacks an entry. Its pre-vote fails once, long before its scaled timeout ends.
+func TestOneSlowWriteDoesNotDelayTheNextPreVote(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const slowWrite = 3 * time.Second
+		c := newSlowCluster(t)
+		c.wires.isolate(c.second.id, true)
+		c.append("an entry that second lacks")
+		g := c.first.log.groups[0]
+		g.observeWrite(slowWrite)
+		c.wires.isolate(c.old.id, true)
+		testkit.Await(t, "a candidate", g.isCandidate)
+		time.Sleep(peerTimeout + defaultElectionTimeout) // in virtual time, second stays away until the pre-vote has failed
+		c.wires.isolate(c.second.id, false)
+		testkit.Poller{Timeout: 2 * peerTimeout}.Await(t, "a new leader", func() bool { return c.first.group().Leader() == c.first.id })
+	})
+}
+
 func TestElectionTimeoutFollowsRecentWrites(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := newSlowCluster(t)
