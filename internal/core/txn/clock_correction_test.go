@@ -80,7 +80,7 @@ func afterFastClock(t *testing.T) []*clocked {
 
 func TestRestoreExpiresIDsFromLogTime(t *testing.T) {
 	for _, shards := range []uint32{1, 2, 3} {
-		for _, afterMs := range []uint64{0, hourMs, 10 * hourMs} { // after ten hours, the clock has passed the backup's watermark
+		for _, afterMs := range []uint64{0, hourMs, 7 * hourMs} {
 			logs, restoreMs := afterFastClock(t), epochMs+afterMs
 			restored := resharded(t, logs, shards, restoreMs)
 			logs[1].apply(restoreMs) // the old cluster has run until the restore
@@ -107,6 +107,11 @@ func TestRestoreKeepsCorrectIDsValid(t *testing.T) {
 		"the clock was ahead for one entry": func(logs []*clocked) {
 			logs[0].apply(epochMs + 8*hourMs)
 			logs[0].apply(epochMs)
+		},
+		"the clock was behind": func(logs []*clocked) {
+			logs[0].end(epochMs, epochMs)
+			logs[0].apply(epochMs+minuteMs, AppendForget(nil, Forget{Count: 1}))
+			logs[0].apply(epochMs - 8*hourMs)
 		},
 		"the clock was reset to 1970": func(logs []*clocked) {
 			logs[0].end(epochMs, epochMs)

@@ -162,20 +162,14 @@ func (s *State) startIncarnation(c RestoreOptions, extents Extents, used UsedVer
 	return nil
 }
 
-// maxExtrapolatedMs is the age of a backup up to which a restore trusts the backup's wall time. A backup that looks older may
-// come from a clock that was reset to 1970. Extrapolating its log time would expire the ids of the next decades.
-const maxExtrapolatedMs = 7 * 24 * 60 * 60 * 1000
-
 // expireLogTimeIDs handles a backup in which new ids came from log time (see IDTimeMs), and so lay in the future. It expires
 // every id that the old cluster can have accepted until restoreMs, the wall time of the restore.
+//
+// That applies only while the backup itself rejects ids with the time of the restore. An older backup looks like one
+// from a clock that was behind, whose restore must keep accepting ids with the correct time.
 func (s *State) expireLogTimeIDs(restoreMs uint64) {
-	if s.level < LevelClocks || !s.timestampExpired(s.wallMs) {
+	if s.level < LevelClocks || !s.timestampExpired(s.wallMs) || !s.timestampExpired(restoreMs) {
 		return
-	}
-	// A shard that has not resumed since an earlier restore may still have the wall time of the earlier backup.
-	doubtfulWallTime := s.restarting || restoreMs > s.wallMs+maxExtrapolatedMs
-	if doubtfulWallTime && !s.timestampExpired(restoreMs) {
-		return // ids with the correct time are valid, and must stay so
 	}
 	// Nodes and clients add a fixed offset to their clocks. Their ids outrun a log time that advances at half speed.
 	s.expireThrough(s.LogMsAt(restoreMs) + MaxIDAheadMs)
