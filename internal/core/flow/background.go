@@ -15,6 +15,9 @@ const (
 	backgroundEvery = 5
 	// A Group's timeout is rounded down to groupBits leading bits, or by up to 3%. That bounds the size of a LoanRequest.
 	groupBits = 6
+	// An overloaded queue never empties, so its timeout counts as at least minFloodingMs. It then goes ahead of jobs with
+	// a timeout of a minute or more, but not of more patient users.
+	minFloodingMs = 20_000
 )
 
 // Kind says when a call is background work. Its numbers are sent between nodes.
@@ -23,7 +26,8 @@ type Kind uint8
 // The kinds.
 const (
 	Neutral    Kind = iota // never
-	Timed                  // while a call with a much shorter timeout waits
+	Timed                  // while a Timed call with a much shorter timeout waits
+	Flooding               // like Timed; the call's queue is overloaded
 	Validation             // like Timed
 	Delivery               // while a validation waits; this is the first attempt of a message
 	Deferrable             // always; this is the retry of a message, or a tombstone
@@ -32,7 +36,7 @@ const (
 // Group counts the waiting calls of one kind that have about the same timeout.
 type Group struct {
 	Kind      Kind  `json:"kind"`
-	TimeoutMs int64 `json:"timeout_ms,omitzero"` // only for Timed and Validation
+	TimeoutMs int64 `json:"timeout_ms,omitzero"` // only for Timed, Flooding and Validation
 	Calls     int   `json:"calls"`
 }
 
@@ -56,13 +60,15 @@ func (c *Call) group() Group {
 		return Group{Kind: Delivery}
 	case c.Validates:
 		return timedGroup(Validation, c.TimeoutUs/1000)
+	case c.TimeoutUs > 0 && c.Overloaded:
+		return timedGroup(Flooding, c.TimeoutUs/1000)
 	case c.TimeoutUs > 0:
 		return timedGroup(Timed, c.TimeoutUs/1000)
 	}
 	return Group{}
 }
 
-// compare puts the more urgent group first. Timed and Validation are ordered together, by their timeouts.
+// compare puts the more urgent group first. The kinds that have timeouts are ordered together, by those.
 func (g Group) compare(o Group) int {
 	return cmp.Or(
 		cmp.Compare(max(g.Kind, Validation), max(o.Kind, Validation)), cmp.Compare(g.TimeoutMs, o.TimeoutMs), cmp.Compare(g.Kind, o.Kind))
@@ -86,6 +92,17 @@ func addToGroup(groups []Group, g Group, calls int) []Group {
 type Cutoff struct {
 	ShortestMs int64 `json:"shortest_ms,omitzero"` // the shortest timeout; 0 if no call has one
 	Validating bool  `json:"validating,omitzero"`  // a validation waits
+}
+
+// cutoff returns the cutoff that the group's calls set. A validation is optional, so its timeout sets none.
+func (g Group) cutoff() Cutoff {
+	if g.Kind == Validation {
+		return Cutoff{Validating: true}
+	}
+	if g.Kind == Flooding {
+		return Cutoff{ShortestMs: max(g.TimeoutMs, roundTimeout(minFloodingMs))}
+	}
+	return Cutoff{ShortestMs: g.TimeoutMs}
 }
 
 func (c Cutoff) merge(o Cutoff) Cutoff {

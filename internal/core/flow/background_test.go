@@ -28,6 +28,8 @@ func TestSharesOfFloodedNodes(t *testing.T) {
 	}{
 		"background work":        {[]WaitingCalls{job, users, retries}, []int{10, 80, 10}},
 		"similar timeouts":       {[]WaitingCalls{users, floodOf(timedGroup(Timed, 25_000))}, []int{50, 50}},
+		"a flood and users":      {[]WaitingCalls{floodOf(timedGroup(Flooding, 3000)), users}, []int{50, 50}},
+		"a flood and a long job": {[]WaitingCalls{floodOf(timedGroup(Flooding, 3000)), floodOf(timedGroup(Timed, 60_000))}, []int{80, 20}},
 		"deliveries":             {[]WaitingCalls{users, deliveries}, []int{50, 50}},
 		"validations":            {[]WaitingCalls{deliveries, floodOf(timedGroup(Validation, 10_000))}, []int{20, 80}},
 		"only retries":           {[]WaitingCalls{retries, retries}, []int{50, 50}},

@@ -48,9 +48,13 @@ func (w WaitingCalls) Plus(o WaitingCalls) WaitingCalls {
 
 func (w WaitingCalls) cutoff() (c Cutoff) {
 	for _, g := range w.Groups {
-		c = c.merge(Cutoff{ShortestMs: g.TimeoutMs, Validating: g.Kind == Validation})
+		c = c.merge(g.cutoff())
 	}
 	return c
+}
+
+func (w WaitingCalls) has(k Kind) bool {
+	return slices.ContainsFunc(w.Groups, func(g Group) bool { return g.Kind == k })
 }
 
 // background counts the calls that are background work.

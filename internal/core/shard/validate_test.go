@@ -22,18 +22,22 @@ func TestQueuedValidationWithoutAResponse(t *testing.T) {
 		blamesReceiver    bool
 	}{
 		"waits for a third of the timeout":       {"timeout=9000", 0, 3000, false},
-		"waits for a third of the prepared time": {"a timeout=60000", 0, 2000, false},
+		"waits for a third of the prepared time": {"undoable=b a timeout=60000", 0, 800, false},
+		"waits for a few seconds at most":        {"timeout=300000", 0, 3334, false},
+		"waits for a second before an action":    {"undoable=b timeout=9000", 0, 1000, false},
+		"blames no queue that sent it at once":   {"timeout=2000", 2, 1001, true},
 		"gets a second once it is sent":          {"timeout=9000", 2900, 3900, true},
 		"leaves half of a short timeout's rest":  {"timeout=1200", 200, 700, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := scenarioDefaults()
-			cfg.MaxPreparedUs = 6_000_000
-			p := newPlay(t, cfg).do("submit t1 follows=m validated undoable=b %s", c.submit)
+			cfg.MaxPreparedUs = 2_400_000
+			p := newPlay(t, cfg).do("submit t1 follows=m validated %s", c.submit)
 			if sent := queueValidation(p); c.sentMs > 0 {
 				p.do("after %d", c.sentMs).step(sent)
 			}
 			p.do("after %d", c.skippedMs-c.sentMs-1).lacks("START")
+			p.lacks("COMMIT")
 			if got := p.sh.RecentCalls("m", p.nowUs); got != (RecentCalls{}) {
 				t.Fatalf("skipped too early: %+v", got)
 			}
@@ -52,6 +56,16 @@ func TestQueuedValidationWithoutAResponse(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestVeryShortTimeoutBlamesNeitherQueueNorReceiver(t *testing.T) {
+	p := newPlay(t, scenarioDefaults()).do("submit t1 follows=m validated timeout=300")
+	p.step(queueValidation(p))
+	p.do("after 150").shows("COMMIT")
+	if got := p.sh.RecentCalls("m", p.nowUs); got != (RecentCalls{FailedValidations: 1}) {
+		t.Errorf("got %+v", got)
+	}
+	p.do("submit t2 follows=m validated; answer t2 0 refused").shows("ACTION_REFUSED")
 }
 
 func TestResponseResetsTheCountOfFailedValidations(t *testing.T) {

@@ -16,7 +16,7 @@ func validationsSkipped(v *wire.Service) []Finding {
 	}
 	if n := recent.UnsentValidations; n > 0 {
 		f.Severity = Warning
-		f.Affected = append(f.Affected, Affected{Text: count(n, "validation") + " waited too long to be sent in the last minute."})
+		f.Affected = append(f.Affected, Affected{Text: count(n, "validation") + " could not be sent in time in the last minute."})
 		f.Remedies = append(f.Remedies, unsentValidationsRemedy(v))
 	}
 	// If the service's other calls fail too, its outage has a finding of its own.
@@ -39,7 +39,7 @@ func unsentValidationsRemedy(v *wire.Service) Remedy {
 	}
 	return Remedy{
 		Case:    "Its declared rate of " + formatRate(v.DeclaredRate()) + " is the limit",
-		Advice:  "Each message needs two calls. Send less, or give bursts a longer timeout. Raise the rate only if its provider allows more.",
+		Advice:  "Each message needs two calls. Send less, or spread bursts out. Raise the rate only if its provider allows more.",
 		Command: "assent service put " + v.Name + " --calls-per-second N",
 	}
 }

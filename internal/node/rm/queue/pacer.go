@@ -26,6 +26,7 @@ type pacer struct {
 	lender   Lender
 	nextLane flow.Rotation // index in lanesOf of the lane that gets the next turn, if priorities are equal
 	alarm    alarm
+	lag      flow.MessageLag
 }
 
 // SetRate sets the calls a second that a service accepts from the whole cluster. 0 removes the rate.
@@ -111,7 +112,9 @@ func (q *Queue) pace(p *pacer) {
 			q.settleLane(s)
 		}
 	}
-	if atUs := p.WakeAtUs(nowUs, wantsOf(lanes)); atUs != p.alarm.atUs {
+	waiting := wantsOf(lanes)
+	p.lag.Observe(nowUs, waiting, p.HasTurn(nowUs))
+	if atUs := p.WakeAtUs(nowUs, waiting); atUs != p.alarm.atUs {
 		q.setAlarm(&p.alarm, atUs, func() { q.pace(p) })
 	}
 }
@@ -168,6 +171,7 @@ func (p *pacer) count(j *job) {
 	switch {
 	case j.Priority != flow.Exempt:
 		p.UseTurn(&j.Call, j.offer)
+		p.lag.Sent(&j.Call)
 	case counts(j.call):
 		p.Charge(1)
 	}

@@ -98,6 +98,10 @@ func (q *Queue) Call(c *rm.Call, e rm.Endpoint, done func(rm.Result)) {
 	if q.divertProbe(j, &e) {
 		return
 	}
+	if p := q.pacers[c.Service]; p != nil && j.Validates && !p.lag.AdmitValidation(j.QueuedUs) {
+		q.reject(j, "the deliveries of this service need its whole declared rate")
+		return
+	}
 	s := q.services[laneOf(c)]
 	if s == nil {
 		s = &service{Lane: flow.NewLane[*job](j.QueuedUs, q.profileOf(laneOf(c))), id: laneOf(c), active: make(map[*job]struct{})}
