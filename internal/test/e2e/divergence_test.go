@@ -168,6 +168,11 @@ func TestSnapshotBugInEveryNode(t *testing.T) {
 				testkit.NoError(t, n.Launch(misreads(0), misreads(1)))
 			}
 			o.await("status --url "+first.URL, 2, "No replica may lead shards 0 and 1", "backup --data DIR --accept-diverged")
+			// A diverged registry alone bars a node from leading shard 1, so status may be ahead of that shard's replay.
+			verdict := regexp.MustCompile(`STATE DIVERGED.* shard=1 `)
+			for _, n := range d.Nodes {
+				testkit.Await(t, n.Name+" sets shard 1 aside", func() bool { return verdict.MatchString(n.LogText()) })
+			}
 			for _, n := range d.Nodes {
 				if code := n.Terminate(); code != 0 {
 					t.Errorf("%s exited with %d", n.Name, code)
