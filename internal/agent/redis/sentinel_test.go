@@ -33,6 +33,7 @@ func TestSentinelSwitchoverLosesNoCommit(t *testing.T) {
 	direct := old.Client(t, 0)
 	testkit.Await(t, "both replicas", func() bool { return strings.Count(direct.Info(ctx, "replication").Val(), "state=online") == 2 })
 	sentinel := redistest.StartSentinel(t, name, old)
+	testkit.NoError(t, sentinel.Set(ctx, name, "down-after-milliseconds", "5000").Err())
 	testkit.Await(t, "Sentinel to know both replicas", func() bool {
 		known := sentinel.Replicas(ctx, name).Val()
 		return len(known) == 2 && known[0]["master-link-status"] == "ok" && known[1]["master-link-status"] == "ok"
@@ -48,7 +49,6 @@ func TestSentinelSwitchoverLosesNoCommit(t *testing.T) {
 	awaitCommits()
 
 	testkit.NoError(t, direct.Shutdown(ctx).Err())
-	testkit.NoError(t, sentinel.Failover(ctx, name).Err())
 	var promoted *redistest.Server
 	testkit.Await(t, "a new primary", func() bool {
 		primary := testkit.Value(sentinel.GetMasterAddrByName(ctx, name).Result())(t)
