@@ -214,7 +214,7 @@ func (c *certificates) bundle(flag, file string) (func() *pki.Bundle, error) {
 	if err != nil {
 		return nil, fmt.Errorf("--%s: %w", flag, err)
 	}
-	c.watchExpiry(flag, file, func() expiry.Certificate { return expiry.Earliest(latest.Fresh().Certificates) })
+	c.watchExpiry(flag, file, func() expiry.Certificate { return expiry.MostUrgent(latest.Fresh().Certificates, time.Now()) })
 	return latest.Fresh, nil
 }
 
@@ -233,7 +233,7 @@ func (c *certificates) watchExpiry(use, file string, current func() expiry.Certi
 
 const (
 	expiryMetric = "assent_certificate_expiry_timestamp_seconds"
-	expiryHelp   = "Unix time at which a certificate in use expires; for a chain, a CA file, services or clients, the earliest expiry."
+	expiryHelp   = "Unix time at which a certificate in use expires; for a chain, a CA file, services or clients, the most urgent one."
 )
 
 // presentedGauge exports the earliest expiry among the certificates of services or of clients, while one is due.

@@ -4,14 +4,12 @@ package expiry
 
 import (
 	"cmp"
-	"crypto/tls"
 	"crypto/x509"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/assent-tx/assent/internal/node/auth/pki"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -29,7 +27,7 @@ const (
 	maxListed       = 50
 )
 
-// Certificate is the part of a verified chain that expires first. The zero value never expires.
+// Certificate is the part of a chain that must be renewed first. The zero value never expires.
 type Certificate struct {
 	Expires time.Time
 	Notice  time.Duration // how long before Expires it is reported
@@ -39,29 +37,21 @@ type Certificate struct {
 // node watches its own CA files.
 func Of(chains [][]*x509.Certificate) (best Certificate) {
 	for _, chain := range chains {
-		if first := Earliest(chain[:max(len(chain)-1, 1)]); first.Expires.After(best.Expires) {
+		if first := earliest(withoutRoot(chain)); first.Expires.After(best.Expires) {
 			best = first
 		}
 	}
 	return best
 }
 
-// OfOwn returns the Certificate of a chain that the node presents. If the chain leads to one of the roots, certificates
-// that it does not need are ignored, such as an obsolete cross-certificate. If roots is nil, the system's CAs apply.
-func OfOwn(cert *tls.Certificate, roots *x509.CertPool) Certificate {
-	all := append(pki.Intermediates(cert), cert.Leaf)
-	if len(all) > 1 {
-		if chains, err := pki.Verify(cert, roots, x509.ExtKeyUsageAny); err == nil {
-			return Of(chains)
-		}
-	}
-	return Earliest(all)
+func withoutRoot(chain []*x509.Certificate) []*x509.Certificate { return chain[:max(len(chain)-1, 1)] }
+
+func earliest(certs []*x509.Certificate) Certificate {
+	return describe(slices.MinFunc(certs, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }))
 }
 
-// Earliest returns the Certificate that expires first. certs must not be empty.
-func Earliest(certs []*x509.Certificate) Certificate {
-	first := slices.MinFunc(certs, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
-	return Certificate{first.NotAfter, wire.CertificateNotice(first.NotAfter.Sub(first.NotBefore))}
+func describe(c *x509.Certificate) Certificate {
+	return Certificate{c.NotAfter, wire.CertificateNotice(c.NotAfter.Sub(c.NotBefore))}
 }
 
 // Due reports whether the certificate is about to expire, or has expired.

@@ -72,6 +72,9 @@ func (s *Snapshot) expiring(subject, which string, expires time.Time) Finding {
 func renewals(where, command string) []Remedy {
 	return []Remedy{
 		{Case: "Assent issued it", Advice: "Renew it, and copy the files to " + where + ". No restart is needed.", Command: command},
-		{Case: "It is a CA certificate, or was issued elsewhere", Advice: "Get a new one, and replace the file."},
+		{
+			Case:   "It is a CA certificate, or was issued elsewhere",
+			Advice: "Get a new one, and replace the file. Check the whole chain: an intermediate CA may be what expires.",
+		},
 	}
 }
