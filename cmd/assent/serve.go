@@ -66,6 +66,7 @@ func (c *serveCmd) Run(ctx context.Context, std *streams) error {
 		return err
 	}
 	cfg.MemoryBytes = c.limitMemory(log)
+	files.watchAgents(c.Agents)
 	agents := c.nodeAgents()
 	cfg.Cluster.AgentsDown = agents.down
 	cfg.API.AgentsStarted, cfg.API.LocalCommitsOff = agents.started, agents.localCommitsOff

@@ -1,10 +1,12 @@
 package main
 
 import (
+	"cmp"
 	"log/slog"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/text/input"
 )
 
@@ -26,6 +28,18 @@ func newWatchedFiles(registry prometheus.Registerer, log *slog.Logger) *watchedF
 func (f *watchedFiles) watch(flag string, loadError func() error) {
 	f.loadErrors[flag] = loadError
 	f.gauge("assent_file_unusable", "1 while a setting's file, which is reloaded when it changes, cannot be used.", flag, f.loadErrors)
+}
+
+// watchAgents reports errors in the passwords and TLS files of the node's agents.
+func (f *watchedFiles) watchAgents(agents []*agent.Settings) {
+	for _, s := range agents {
+		name, check := "agent "+s.Service, s.WatchReloads()
+		if other := f.loadErrors[name]; other != nil { // agents of one service share a gauge
+			f.loadErrors[name] = func() error { return cmp.Or(other(), check()) }
+		} else {
+			f.watch(name, check)
+		}
+	}
 }
 
 // watchMode reports, as a metric and in the node's vitals, whether every user can read a secret file.

@@ -22,6 +22,8 @@ type Connection struct {
 	DSNCA   string `name:"dsn-ca" placeholder:"FILE" help:"CA that issued the server's certificate (PEM); turns on TLS (default: the system's CAs)."`
 	DSNCert string `name:"dsn-cert" placeholder:"FILE" help:"Client certificate to present to the server (PEM); turns on TLS and requires --dsn-key."`
 	DSNKey  string `name:"dsn-key" placeholder:"FILE" help:"Private key of --dsn-cert (PEM)."`
+
+	reloads *reloads
 }
 
 // maxDSNBytes limits the size of a DSN file.
@@ -118,6 +120,7 @@ func (c *Connection) TLS(log *slog.Logger) (*tls.Config, error) {
 	if err != nil {
 		return nil, fmt.Errorf("--dsn-cert, --dsn-key: %w", err)
 	}
+	c.reloads.watch("--dsn-cert", cert.Trouble)
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return cert.Fresh(), nil }
 	return config, nil
 }

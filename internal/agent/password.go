@@ -39,15 +39,24 @@ func (c *Connection) WatchPassword(first Login, read func() (Login, error), log 
 	if info, err := os.Stat(c.DSNFile); err == nil && !info.Mode().IsRegular() {
 		read = nil // reading a pipe again would block
 	}
-	return &Password{read: read, log: log.With("file", c.DSNFile), login: first}
+	p := &Password{read: read, log: log.With("file", c.DSNFile), login: first}
+	c.reloads.watch("the password", p.reload)
+	return p
 }
 
 // Fresh returns the password that the DSN has now. If the DSN is unusable, it returns the last good password.
 func (p *Password) Fresh() string {
+	_ = p.reload() // logs its error
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.login.Password
+}
+
+func (p *Password) reload() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.read == nil {
-		return p.login.Password
+		return nil
 	}
 	login, err := p.read()
 	if err == nil && login.Account != p.login.Account {
@@ -58,13 +67,13 @@ func (p *Password) Fresh() string {
 			p.log.Warn("cannot reload the password; keeping the previous one", "error", err)
 		}
 		p.trouble = err.Error()
-		return p.login.Password
+		return err
 	}
 	if login != p.login {
 		p.log.Info("the password has changed; new connections use it")
 	}
 	p.login, p.trouble = login, ""
-	return login.Password
+	return nil
 }
 
 // Redact hides the latest password in the text of err.

@@ -20,6 +20,8 @@ type Protection struct {
 	CallerName     []string `group:"security" placeholder:"NAME" help:"Subject alternative name to accept in a caller's certificate; repeatable. * accepts any name, for a CA that signs only for nodes."`
 
 	Keys func() []string `kong:"-" json:"-"` // replaces ServiceKeyFile in a node's process
+
+	reloads *reloads
 }
 
 // Check rejects security settings that are incomplete.
@@ -51,6 +53,7 @@ func (p *Protection) TLS(log *slog.Logger) (*tls.Config, error) {
 	if err != nil {
 		return nil, err
 	}
+	p.reloads.watch("its TLS files", latest.Trouble)
 	return &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return latest.Fresh(), nil }}, nil
 }
 

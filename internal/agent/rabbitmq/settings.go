@@ -97,10 +97,10 @@ func (s *Settings) target(log *slog.Logger) (*target, error) {
 	if err != nil {
 		return nil, err
 	}
-	files := agent.Connection{
-		DSNCA: cmp.Or(s.DSNCA, u.Query.Get("cacertfile")), DSNCert: cmp.Or(s.DSNCert, u.Query.Get("certfile")),
-		DSNKey: cmp.Or(s.DSNKey, u.Query.Get("keyfile")),
-	}
+	files := s.Connection
+	files.DSNCA = cmp.Or(s.DSNCA, u.Query.Get("cacertfile"))
+	files.DSNCert = cmp.Or(s.DSNCert, u.Query.Get("certfile"))
+	files.DSNKey = cmp.Or(s.DSNKey, u.Query.Get("keyfile"))
 	t := &target{config: amqp.Config{Vhost: cmp.Or(u.Path, "/"), Locale: "en_US"}}
 	if u.Scheme == "amqps" || files.UsesTLS() || files.DSNKey != "" || u.Query.Has("verify") || u.Query.Has("server_name_indication") {
 		port = "5671"
