@@ -87,7 +87,7 @@ func (a *Authority) Issue(use Use, now time.Time, lifetime time.Duration, names 
 	}
 	c := &x509.Certificate{
 		Subject:   pkix.Name{CommonName: fmt.Sprintf("%.64s", names[0])},
-		NotBefore: now.Add(-clockSlack), NotAfter: now.Add(min(lifetime, a.cert.NotAfter.Sub(now))),
+		NotBefore: now.Add(-backdating(lifetime)), NotAfter: now.Add(min(lifetime, a.cert.NotAfter.Sub(now))),
 		BasicConstraintsValid: true, KeyUsage: x509.KeyUsageDigitalSignature,
 	}
 	if use&Server != 0 {
@@ -110,6 +110,13 @@ func (a *Authority) Issue(use Use, now time.Time, lifetime time.Duration, names 
 		}
 	}
 	return sign(c, a)
+}
+
+// backdating returns the clock slack of a certificate. The slack counts as lifetime when the expiry is judged, so it
+// must stay small enough that a renewal after two thirds of the lifetime comes before any warning.
+func backdating(lifetime time.Duration) time.Duration {
+	atLeast := min(5*time.Minute, lifetime/4)
+	return min(clockSlack, max(lifetime/10, atLeast, 0))
 }
 
 // sign generates a key for c and signs the certificate. If by is nil, the certificate is self-signed.
