@@ -454,7 +454,9 @@ groups:
         for: 1m
         labels: {severity: warning, finding: file_unusable}
         annotations:
-          summary: "The {{ $labels.flag }} file on {{ $labels.instance }} is unusable"
+          summary: >-
+            {{ if eq $labels.flag "--identities (issuers)" }}{{ $labels.instance }} cannot fetch the keys of a JWT issuer
+            {{- else }}The {{ $labels.flag }} file on {{ $labels.instance }} is unusable{{ end }}
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentfileunusable
 
       - alert: AssentFileUnusable

@@ -626,6 +626,19 @@ tests:
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentfileunusable
       - {alertname: AssentFileUnusable, eval_time: 4m, exp_alerts: []}
 
+  - name: an issuer is down
+    interval: 1m
+    input_series:
+      - {series: 'assent_file_unusable{cluster="a", instance="a1", flag="--identities (issuers)"}', values: 1 1}
+    alert_rule_test:
+      - alertname: AssentFileUnusable
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: file_unusable, severity: warning, instance: a1, flag: --identities (issuers)}
+            exp_annotations:
+              summary: "a1 cannot fetch the keys of a JWT issuer"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentfileunusable
+
   - name: an operations file is broken
     interval: 1m
     input_series:
