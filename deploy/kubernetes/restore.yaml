@@ -27,6 +27,7 @@ spec:
   containers:
     - name: restore
       image: assent:latest
+      imagePullPolicy: IfNotPresent
       # Add --hold to inspect the cluster before it acts.
       args: [restore, --from=-, --data=/var/lib/assent/data, --node=assent-0]
       stdin: true

@@ -46,7 +46,7 @@ func TestPodValuesReachNodesAndAgents(t *testing.T) {
 }
 
 func TestPlatformCanAssignTheIDs(t *testing.T) {
-	m := render(t, "tx", "--set=podSecurityContext.runAsUser=null,podSecurityContext.runAsGroup=null,podSecurityContext.fsGroup=null")
+	m := render(t, "tx", "--set=platformAssignsIDs=true")
 	if c := m.set.Spec.Template.Spec.SecurityContext; c.RunAsUser != nil || c.RunAsGroup != nil || c.FSGroup != nil || !*c.RunAsNonRoot {
 		t.Errorf("the security context is %v", c)
 	}
@@ -57,11 +57,16 @@ func TestValuesOfAnOlderChartRenderTheSame(t *testing.T) {
 	dir := t.TempDir()
 	testkit.NoError(t, os.CopyFS(dir, os.DirFS(chart)))
 	file := filepath.Join(dir, "values.yaml")
-	added := regexp.MustCompile(`(?m)^(fullnameOverride|podMonitor|podSecurityContext|securityContext|priorityClassName|podLabels):.*(\n .*)*`)
+	added := regexp.MustCompile(`(?m)^(fullnameOverride|podMonitor|platformAssignsIDs|\w+Context|priorityClassName|podLabels):.*(\n .*)*`)
 	testkit.NoError(t, os.WriteFile(file, added.ReplaceAll(testkit.Value(os.ReadFile(file))(t), nil), 0o600))
 	text := testkit.Value(helm(t, "template", "tx", dir, "--values=testdata/agents.yaml"))(t)
 	if !reflect.DeepEqual(decode(t, text), render(t, "tx", "--values=testdata/agents.yaml")) {
 		t.Errorf("the manifests differ from the defaults:\n%s", text)
+	}
+	const oneID = "--set=podSecurityContext.runAsUser=1000"
+	text = testkit.Value(helm(t, "template", "tx", dir, oneID))(t)
+	if !reflect.DeepEqual(decode(t, text), render(t, "tx", oneID)) {
+		t.Errorf("setting one id changed the others:\n%s", text)
 	}
 }
 
@@ -70,10 +75,19 @@ func TestChartIsAnOptionalSubchart(t *testing.T) {
 	dir := t.TempDir()
 	testkit.NoError(t, os.CopyFS(filepath.Join(dir, "charts", "assent"), os.DirFS(chart)))
 	testkit.NoError(t, os.WriteFile(filepath.Join(dir, "Chart.yaml"), []byte(parent), 0o600))
-	for enabled, want := range map[string]*manifests{"true": render(t, "tx"), "false": {}} {
+	testkit.NoError(t, os.WriteFile(filepath.Join(dir, "values.yaml"), []byte("assent: {platformAssignsIDs: true}"), 0o600))
+	for enabled, want := range map[string]*manifests{"true": render(t, "tx", "--set=platformAssignsIDs=true"), "false": {}} {
 		text := testkit.Value(helm(t, "template", "shop", dir, "--set=assent.fullnameOverride=tx,assent.enabled="+enabled))(t)
 		if !reflect.DeepEqual(decode(t, text), want) {
 			t.Errorf("enabled=%s renders:\n%s", enabled, text)
 		}
+	}
+}
+
+// Without a policy, Kubernetes always pulls the tag "latest", which fails for an image that was loaded into the machines.
+func TestRestorePullsItsImageAsTheNodesDo(t *testing.T) {
+	restore := decode(t, string(testkit.Value(os.ReadFile("restore.yaml"))(t))).pod.Spec.Containers[0]
+	if want := render(t, "tx").set.Spec.Template.Spec.Containers[0].ImagePullPolicy; restore.ImagePullPolicy != want {
+		t.Errorf("the pull policy is %q, want %q", restore.ImagePullPolicy, want)
 	}
 }

@@ -77,12 +77,10 @@ podMonitor:
   labels: {} # by which your Prometheus selects PodMonitors
 
 # For all pods and containers, including agents. Each field replaces the chart's, which meet the "restricted" standard.
-# If the platform assigns ids, as OpenShift does, set these three to null.
-podSecurityContext:
-  runAsUser: 65532
-  runAsGroup: 65532
-  fsGroup: 65532
+podSecurityContext: {}
 securityContext: {}
+# Leaves out the default runAsUser, runAsGroup and fsGroup (65532). Set it on OpenShift.
+platformAssignsIDs: false
 
 # These are copied into the nodes' pods unchanged.
 priorityClassName: ""

@@ -1,11 +1,8 @@
-{{/*
-The defaults are here, because `helm upgrade --reuse-values` ignores new entries of values.yaml. That file has only the
-ids, so that null can remove them.
-*/}}
+{{/* The defaults are here, because `helm upgrade --reuse-values` ignores new entries of values.yaml. */}}
 {{- define "assent.podSecurityContext" -}}
-{{- $ids := dict "runAsUser" 65532 "runAsGroup" 65532 "fsGroup" 65532 -}}
-{{- $values := hasKey .Values "podSecurityContext" | ternary .Values.podSecurityContext $ids -}}
-{{- include "assent.overlay" (list (dict "runAsNonRoot" true "seccompProfile" (dict "type" "RuntimeDefault")) $values) -}}
+{{- $defaults := dict "runAsNonRoot" true "seccompProfile" (dict "type" "RuntimeDefault") -}}
+{{- $ids := not .Values.platformAssignsIDs | ternary (dict "runAsUser" 65532 "runAsGroup" 65532 "fsGroup" 65532) dict -}}
+{{- include "assent.overlay" (list $defaults $ids .Values.podSecurityContext) -}}
 {{- end }}
 
 {{- define "assent.securityContext" -}}
