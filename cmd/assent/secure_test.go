@@ -235,7 +235,10 @@ func TestAClientCertificateIsReportedBeforeItExpires(t *testing.T) {
 	if _, metrics := s.get("https", "/metrics", s.token, nil); strings.Contains(metrics, gauge) {
 		t.Errorf("a certificate for two years is reported")
 	}
-	s.run("secure", "cert", s.dir, "--client", "shop="+pki.Names(s.pair("clients/shop").Leaf)[0], "--valid-for", "1h")
+	ca := testkit.Value(pki.ReadAuthority(s.file("ca.pem"), s.file("ca.key")))(t)
+	ending := testkit.Value(ca.Issue(pki.Client, time.Now().Add(-23*time.Hour), 24*time.Hour, pki.Names(s.pair("clients/shop").Leaf)...))(t)
+	s.write("clients/shop.pem", string(ending.Cert))
+	s.write("clients/shop.key", string(ending.Key))
 	s.expect("a certificate for an hour", "https", s.pair("clients/shop"), 200)
 	_, metrics := s.get("https", "/metrics", s.token, nil)
 	_, list := s.get("https", "/v1/findings", s.token, nil)
