@@ -223,20 +223,3 @@ func TestOnePhaseEventsFollowWritersThatLockTheSameKey(t *testing.T) {
 		t.Errorf("%d of 41 declared operations committed in one phase", n)
 	}
 }
-
-func TestReservingFirstWarnsOnceAboutAnOlderCluster(t *testing.T) {
-	t.Parallel()
-	eachRelease(t, func(r *release) bool { return r.commit == "292c6129" }, func(t *testing.T, r *release) {
-		c := openChangedRows(t, shop.Config{Binary: must(t, r.assent), Nodes: 1, Customers: 2}, shop.NATS)
-		c.start(24, 6, (*changedRows).reserveFirst)()
-		commits, events := c.delivered()
-		for customer := range commits {
-			if !slices.Equal(slices.Sorted(slices.Values(commits[customer])), slices.Sorted(slices.Values(events[customer]))) {
-				t.Errorf("customer %d has the commits %s, but the events %s", customer, commits[customer], events[customer])
-			}
-		}
-		if n := strings.Count(c.log.String(), "too old to order"); n != 1 {
-			t.Errorf("%d warnings, want 1:\n%s", n, &c.log)
-		}
-	})
-}

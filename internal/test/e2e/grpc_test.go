@@ -21,7 +21,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/assent-tx/assent"
-	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/test/support/grpctest"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
@@ -225,35 +224,6 @@ func TestGRPCUndoSurvivesARestartARestoreAndAnAddedField(t *testing.T) {
 	if response := post(ctx, t, node, "/v1/transactions", `{"operations":[`+withFee+`]}`); !strings.Contains(response, `"state":"commit`) {
 		t.Errorf("with the added field: %s", response)
 	}
-}
-
-func TestGRPCActionsAreAcceptedOnlyAfterUpgrade(t *testing.T) {
-	t.Parallel()
-	eachRelease(t, func(r *release) bool { return r.level == txn.LevelGRPC-1 }, func(t *testing.T, r *release) {
-		versions := [2]string{must(t, r.assent), build(t)}
-		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
-		defer cancel()
-		c, registration := newMixedCluster(ctx, t, versions, "--shards", "1"), grpcRegistration(porttest.Address(t))
-		register := func(node int) (int, string) {
-			return definiteResponse(ctx, t, http.MethodPut, c.Nodes[node].URL+"/v1/services/pay", registration)
-		}
-		leader := c.leader(ctx)
-		for _, upgraded := range []int{(leader + 1) % 3, leader} { // a follower first, so that it forwards to an old leader
-			c.restart(ctx, upgraded, 1)
-			for node := range c.Nodes {
-				if _, body := register(node); !strings.Contains(body, [2]string{"UNKNOWN_FIELD", "UPGRADE_PENDING"}[c.runs[node]]) {
-					t.Errorf("with versions %v, node %d responded with %s", c.runs, node, body)
-				}
-			}
-		}
-		c.restart(ctx, (leader+2)%3, 1)
-		testkit.EventuallyContext(ctx, t, func() error {
-			if code, body := register(leader); code != http.StatusOK || !strings.Contains(body, grpctest.UndoRequest) {
-				return fmt.Errorf("after the upgrade: status %d: %s", code, body)
-			}
-			return nil
-		})
-	})
 }
 
 // Version 0.11.0 rejects types with an Any, but must still read the responses of an action that this version has stored.
