@@ -18,7 +18,7 @@ fail() {
 	exit 1
 }
 
-releases=$(sed -n 's/^var Releases = \[\]string{\(.*\)}$/\1/p' "$root/internal/test/compat/compat.go" | tr -d '",')
+releases=$(tr -d '\n' <"$root/internal/test/compat/compat.go" | sed -n 's/.*var Releases = \[\]string{\([^}]*\)}.*/\1/p' | tr '",' '  ')
 compared=
 for release in $releases; do
 	files=$(git -C "$root" ls-tree "$release" "sdk/$language") || fail "release $release is missing; try git fetch --unshallow"
