@@ -2,17 +2,9 @@
 
 package ways
 
-import (
-	"os"
-	"reflect"
-	"regexp"
-	"strings"
-	"testing"
+import "testing"
 
-	"github.com/assent-tx/assent/internal/test/support/testkit"
-)
-
-// guarantees are the rows of the table in docs/internals/testing.md.
+// guarantees has one scenario for each guarantee. A cell is one scenario, run in one way.
 var guarantees = []struct {
 	name     string
 	scenario func(*cell)
@@ -37,34 +29,5 @@ func TestWays(t *testing.T) {
 				return // its open transactions would make later cells fail too
 			}
 		}
-	}
-}
-
-func TestManualListsEveryCell(t *testing.T) {
-	page, err := os.ReadFile("../../../../docs/internals/testing.md")
-	testkit.NoError(t, err)
-	_, section, _ := strings.Cut(string(page), "## Guarantees by way in\n")
-	section, _, _ = strings.Cut(section, "\n#")
-	subtest := regexp.MustCompile("\\| `([a-z]+/[a-z]+)`")
-	var got, want [][]string
-	for line := range strings.Lines(section) {
-		if strings.HasPrefix(line, "| ") {
-			var row []string
-			for _, match := range subtest.FindAllStringSubmatch(line, -1) {
-				row = append(row, match[1])
-			}
-			got = append(got, row)
-		}
-	}
-	want = append(want, nil) // the header names no test
-	for _, g := range guarantees {
-		var row []string
-		for _, w := range ways {
-			row = append(row, g.name+"/"+w.name)
-		}
-		want = append(want, row)
-	}
-	if !reflect.DeepEqual(got, want) {
-		t.Errorf("the table lists\n%v\nbut TestWays runs\n%v", got, want)
 	}
 }

@@ -28,7 +28,7 @@ var (
 	oneShot   = way{name: "oneshot", run: submit, decides: "prepare", ends: "commit"}
 	ownBranch = way{name: "own", run: runOwn, decides: "vote", ends: "commit", interactive: true}
 
-	// ways are the columns of the table in docs/internals/testing.md.
+	// ways are all the ways to run a transaction.
 	ways = []way{
 		oneShot,
 		{name: "onephase", run: submit, decides: "prepare", ends: "prepare", onePhase: true},
