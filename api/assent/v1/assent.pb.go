@@ -7759,6 +7759,190 @@ func (x *SetReplicasRequest) GetReplicas() uint32 {
 	return 0
 }
 
+// Sets the number of shards of a cluster that has one.
+type GrowClusterRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// 2 to 16.
+	Shards uint32 `protobuf:"varint,1,opt,name=shards,proto3" json:"shards,omitempty"`
+	// Only run the checks, and list the changes.
+	DryRun        bool `protobuf:"varint,2,opt,name=dry_run,proto3" json:"dry_run,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GrowClusterRequest) Reset() {
+	*x = GrowClusterRequest{}
+	mi := &file_assent_v1_assent_proto_msgTypes[83]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GrowClusterRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GrowClusterRequest) ProtoMessage() {}
+
+func (x *GrowClusterRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[83]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GrowClusterRequest.ProtoReflect.Descriptor instead.
+func (*GrowClusterRequest) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{83}
+}
+
+func (x *GrowClusterRequest) GetShards() uint32 {
+	if x != nil {
+		return x.Shards
+	}
+	return 0
+}
+
+func (x *GrowClusterRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
+// The progress of a growth.
+type GrowClusterResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The requested number of shards.
+	Shards uint32 `protobuf:"varint,1,opt,name=shards,proto3" json:"shards,omitempty"`
+	// "checked": the dry run has passed. "growing": the growth is committed. "grown": every shard has
+	// a leader.
+	State string `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"`
+	// What the growth would change for services. Only in the state "checked".
+	Changes       []*GrowthChange `protobuf:"bytes,3,rep,name=changes,proto3" json:"changes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GrowClusterResponse) Reset() {
+	*x = GrowClusterResponse{}
+	mi := &file_assent_v1_assent_proto_msgTypes[84]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GrowClusterResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GrowClusterResponse) ProtoMessage() {}
+
+func (x *GrowClusterResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[84]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GrowClusterResponse.ProtoReflect.Descriptor instead.
+func (*GrowClusterResponse) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{84}
+}
+
+func (x *GrowClusterResponse) GetShards() uint32 {
+	if x != nil {
+		return x.Shards
+	}
+	return 0
+}
+
+func (x *GrowClusterResponse) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+func (x *GrowClusterResponse) GetChanges() []*GrowthChange {
+	if x != nil {
+		return x.Changes
+	}
+	return nil
+}
+
+// Something that works differently with several shards.
+type GrowthChange struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A stable name, such as max_in_flight.
+	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	// The change, in words.
+	Message string `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
+	// The services that it affects. Absent: all.
+	Services      []string `protobuf:"bytes,3,rep,name=services,proto3" json:"services,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GrowthChange) Reset() {
+	*x = GrowthChange{}
+	mi := &file_assent_v1_assent_proto_msgTypes[85]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GrowthChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GrowthChange) ProtoMessage() {}
+
+func (x *GrowthChange) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[85]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GrowthChange.ProtoReflect.Descriptor instead.
+func (*GrowthChange) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{85}
+}
+
+func (x *GrowthChange) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *GrowthChange) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
+func (x *GrowthChange) GetServices() []string {
+	if x != nil {
+		return x.Services
+	}
+	return nil
+}
+
 // Names the shard whose leadership to transfer.
 type TransferShardRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -7772,7 +7956,7 @@ type TransferShardRequest struct {
 
 func (x *TransferShardRequest) Reset() {
 	*x = TransferShardRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[83]
+	mi := &file_assent_v1_assent_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7784,7 +7968,7 @@ func (x *TransferShardRequest) String() string {
 func (*TransferShardRequest) ProtoMessage() {}
 
 func (x *TransferShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[83]
+	mi := &file_assent_v1_assent_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7797,7 +7981,7 @@ func (x *TransferShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferShardRequest.ProtoReflect.Descriptor instead.
 func (*TransferShardRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{83}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *TransferShardRequest) GetShard() uint32 {
@@ -7823,7 +8007,7 @@ type ReleaseClusterRequest struct {
 
 func (x *ReleaseClusterRequest) Reset() {
 	*x = ReleaseClusterRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[84]
+	mi := &file_assent_v1_assent_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7835,7 +8019,7 @@ func (x *ReleaseClusterRequest) String() string {
 func (*ReleaseClusterRequest) ProtoMessage() {}
 
 func (x *ReleaseClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[84]
+	mi := &file_assent_v1_assent_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7848,7 +8032,7 @@ func (x *ReleaseClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseClusterRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseClusterRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{84}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{87}
 }
 
 // The nodes that form one coordinator.
@@ -7878,7 +8062,7 @@ type Cluster struct {
 
 func (x *Cluster) Reset() {
 	*x = Cluster{}
-	mi := &file_assent_v1_assent_proto_msgTypes[85]
+	mi := &file_assent_v1_assent_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7890,7 +8074,7 @@ func (x *Cluster) String() string {
 func (*Cluster) ProtoMessage() {}
 
 func (x *Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[85]
+	mi := &file_assent_v1_assent_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7903,7 +8087,7 @@ func (x *Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cluster.ProtoReflect.Descriptor instead.
 func (*Cluster) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{85}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Cluster) GetCluster() string {
@@ -8004,7 +8188,7 @@ type ClusterNode struct {
 
 func (x *ClusterNode) Reset() {
 	*x = ClusterNode{}
-	mi := &file_assent_v1_assent_proto_msgTypes[86]
+	mi := &file_assent_v1_assent_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8016,7 +8200,7 @@ func (x *ClusterNode) String() string {
 func (*ClusterNode) ProtoMessage() {}
 
 func (x *ClusterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[86]
+	mi := &file_assent_v1_assent_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8029,7 +8213,7 @@ func (x *ClusterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterNode.ProtoReflect.Descriptor instead.
 func (*ClusterNode) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{86}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ClusterNode) GetId() string {
@@ -8137,7 +8321,7 @@ type ShardPlacement struct {
 
 func (x *ShardPlacement) Reset() {
 	*x = ShardPlacement{}
-	mi := &file_assent_v1_assent_proto_msgTypes[87]
+	mi := &file_assent_v1_assent_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8149,7 +8333,7 @@ func (x *ShardPlacement) String() string {
 func (*ShardPlacement) ProtoMessage() {}
 
 func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[87]
+	mi := &file_assent_v1_assent_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8162,7 +8346,7 @@ func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardPlacement.ProtoReflect.Descriptor instead.
 func (*ShardPlacement) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{87}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ShardPlacement) GetShard() uint32 {
@@ -8222,7 +8406,7 @@ type LaggingVoter struct {
 
 func (x *LaggingVoter) Reset() {
 	*x = LaggingVoter{}
-	mi := &file_assent_v1_assent_proto_msgTypes[88]
+	mi := &file_assent_v1_assent_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8234,7 +8418,7 @@ func (x *LaggingVoter) String() string {
 func (*LaggingVoter) ProtoMessage() {}
 
 func (x *LaggingVoter) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[88]
+	mi := &file_assent_v1_assent_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8247,7 +8431,7 @@ func (x *LaggingVoter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaggingVoter.ProtoReflect.Descriptor instead.
 func (*LaggingVoter) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{88}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *LaggingVoter) GetMember() string {
@@ -8284,7 +8468,7 @@ type ListAuditEntriesRequest struct {
 
 func (x *ListAuditEntriesRequest) Reset() {
 	*x = ListAuditEntriesRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[89]
+	mi := &file_assent_v1_assent_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8296,7 +8480,7 @@ func (x *ListAuditEntriesRequest) String() string {
 func (*ListAuditEntriesRequest) ProtoMessage() {}
 
 func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[89]
+	mi := &file_assent_v1_assent_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8309,7 +8493,7 @@ func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesRequest.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{89}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ListAuditEntriesRequest) GetPageSize() int32 {
@@ -8339,7 +8523,7 @@ type ListAuditEntriesResponse struct {
 
 func (x *ListAuditEntriesResponse) Reset() {
 	*x = ListAuditEntriesResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[90]
+	mi := &file_assent_v1_assent_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8351,7 +8535,7 @@ func (x *ListAuditEntriesResponse) String() string {
 func (*ListAuditEntriesResponse) ProtoMessage() {}
 
 func (x *ListAuditEntriesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[90]
+	mi := &file_assent_v1_assent_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8364,7 +8548,7 @@ func (x *ListAuditEntriesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesResponse.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{90}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ListAuditEntriesResponse) GetEntries() []*AuditEntry {
@@ -8386,7 +8570,7 @@ type AuditEntry struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// When it happened.
 	At *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
-	// settle, resolve, rollback, register, delete, drain, undrain, remove, transfer, replicas,
+	// settle, resolve, rollback, register, delete, drain, undrain, remove, transfer, replicas, grow,
 	// restore, release or resolve_lost.
 	Action string `protobuf:"bytes,2,opt,name=action,proto3" json:"action,omitempty"`
 	// The transaction, service, node or shard. Absent: the cluster.
@@ -8403,7 +8587,7 @@ type AuditEntry struct {
 
 func (x *AuditEntry) Reset() {
 	*x = AuditEntry{}
-	mi := &file_assent_v1_assent_proto_msgTypes[91]
+	mi := &file_assent_v1_assent_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8415,7 +8599,7 @@ func (x *AuditEntry) String() string {
 func (*AuditEntry) ProtoMessage() {}
 
 func (x *AuditEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[91]
+	mi := &file_assent_v1_assent_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8428,7 +8612,7 @@ func (x *AuditEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEntry.ProtoReflect.Descriptor instead.
 func (*AuditEntry) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{91}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *AuditEntry) GetAt() *timestamppb.Timestamp {
@@ -8482,7 +8666,7 @@ type ListFindingsRequest struct {
 
 func (x *ListFindingsRequest) Reset() {
 	*x = ListFindingsRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[92]
+	mi := &file_assent_v1_assent_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8494,7 +8678,7 @@ func (x *ListFindingsRequest) String() string {
 func (*ListFindingsRequest) ProtoMessage() {}
 
 func (x *ListFindingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[92]
+	mi := &file_assent_v1_assent_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8507,7 +8691,7 @@ func (x *ListFindingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFindingsRequest.ProtoReflect.Descriptor instead.
 func (*ListFindingsRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{92}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{95}
 }
 
 // The cluster's problems, as one node sees them.
@@ -8533,7 +8717,7 @@ type ListFindingsResponse struct {
 
 func (x *ListFindingsResponse) Reset() {
 	*x = ListFindingsResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[93]
+	mi := &file_assent_v1_assent_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8545,7 +8729,7 @@ func (x *ListFindingsResponse) String() string {
 func (*ListFindingsResponse) ProtoMessage() {}
 
 func (x *ListFindingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[93]
+	mi := &file_assent_v1_assent_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8558,7 +8742,7 @@ func (x *ListFindingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFindingsResponse.ProtoReflect.Descriptor instead.
 func (*ListFindingsResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{93}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ListFindingsResponse) GetStatus() string {
@@ -8636,7 +8820,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_assent_v1_assent_proto_msgTypes[94]
+	mi := &file_assent_v1_assent_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8648,7 +8832,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[94]
+	mi := &file_assent_v1_assent_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8661,7 +8845,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{94}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *Finding) GetKind() string {
@@ -8763,7 +8947,7 @@ type Affected struct {
 
 func (x *Affected) Reset() {
 	*x = Affected{}
-	mi := &file_assent_v1_assent_proto_msgTypes[95]
+	mi := &file_assent_v1_assent_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8775,7 +8959,7 @@ func (x *Affected) String() string {
 func (*Affected) ProtoMessage() {}
 
 func (x *Affected) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[95]
+	mi := &file_assent_v1_assent_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8788,7 +8972,7 @@ func (x *Affected) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Affected.ProtoReflect.Descriptor instead.
 func (*Affected) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{95}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *Affected) GetCount() uint32 {
@@ -8834,7 +9018,7 @@ type WayOut struct {
 
 func (x *WayOut) Reset() {
 	*x = WayOut{}
-	mi := &file_assent_v1_assent_proto_msgTypes[96]
+	mi := &file_assent_v1_assent_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8846,7 +9030,7 @@ func (x *WayOut) String() string {
 func (*WayOut) ProtoMessage() {}
 
 func (x *WayOut) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[96]
+	mi := &file_assent_v1_assent_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8859,7 +9043,7 @@ func (x *WayOut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WayOut.ProtoReflect.Descriptor instead.
 func (*WayOut) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{96}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *WayOut) GetCase() string {
@@ -9501,7 +9685,18 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x11RemoveNodeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"0\n" +
 	"\x12SetReplicasRequest\x12\x1a\n" +
-	"\breplicas\x18\x01 \x01(\rR\breplicas\"<\n" +
+	"\breplicas\x18\x01 \x01(\rR\breplicas\"F\n" +
+	"\x12GrowClusterRequest\x12\x16\n" +
+	"\x06shards\x18\x01 \x01(\rR\x06shards\x12\x18\n" +
+	"\adry_run\x18\x02 \x01(\bR\adry_run\"v\n" +
+	"\x13GrowClusterResponse\x12\x16\n" +
+	"\x06shards\x18\x01 \x01(\rR\x06shards\x12\x14\n" +
+	"\x05state\x18\x02 \x01(\tR\x05state\x121\n" +
+	"\achanges\x18\x03 \x03(\v2\x17.assent.v1.GrowthChangeR\achanges\"X\n" +
+	"\fGrowthChange\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x18\n" +
+	"\amessage\x18\x02 \x01(\tR\amessage\x12\x1a\n" +
+	"\bservices\x18\x03 \x03(\tR\bservices\"<\n" +
 	"\x14TransferShardRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\"\x17\n" +
@@ -9729,7 +9924,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\fAcceptBroker\x12\x1e.assent.v1.AcceptBrokerRequest\x1a\x12.assent.v1.Service\",\x82\xd3\xe4\x93\x02&:\x01*\"!/v1/services/{name}:accept-broker\x12o\n" +
 	"\rVerifyService\x12\x1f.assent.v1.VerifyServiceRequest\x1a\x16.assent.v1.LostCommits\"%\x82\xd3\xe4\x93\x02\x1f:\x01*\"\x1a/v1/services/{name}:verify\x12v\n" +
 	"\x0fListLostCommits\x12!.assent.v1.ListLostCommitsRequest\x1a\x16.assent.v1.LostCommits\"(\x82\xd3\xe4\x93\x02\"\x12 /v1/services/{name}/lost-commits\x12z\n" +
-	"\x12ResolveLostCommits\x12$.assent.v1.ResolveLostCommitsRequest\x1a\x16.assent.v1.LostCommits\"&\x82\xd3\xe4\x93\x02 :\x01*\"\x1b/v1/services/{name}:resolve2\xae\a\n" +
+	"\x12ResolveLostCommits\x12$.assent.v1.ResolveLostCommitsRequest\x1a\x16.assent.v1.LostCommits\"&\x82\xd3\xe4\x93\x02 :\x01*\"\x1b/v1/services/{name}:resolve2\x99\b\n" +
 	"\x0eClusterService\x12S\n" +
 	"\n" +
 	"GetCluster\x12\x1c.assent.v1.GetClusterRequest\x1a\x12.assent.v1.Cluster\"\x13\x82\xd3\xe4\x93\x02\r\x12\v/v1/cluster\x12d\n" +
@@ -9737,7 +9932,8 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\vUndrainNode\x12\x1d.assent.v1.UndrainNodeRequest\x1a\x12.assent.v1.Cluster\"(\x82\xd3\xe4\x93\x02\"\" /v1/cluster/nodes/{name}:undrain\x12`\n" +
 	"\n" +
 	"RemoveNode\x12\x1c.assent.v1.RemoveNodeRequest\x1a\x12.assent.v1.Cluster\" \x82\xd3\xe4\x93\x02\x1a*\x18/v1/cluster/nodes/{name}\x12a\n" +
-	"\vSetReplicas\x12\x1d.assent.v1.SetReplicasRequest\x1a\x12.assent.v1.Cluster\"\x1f\x82\xd3\xe4\x93\x02\x19:\x01*\x1a\x14/v1/cluster/replicas\x12t\n" +
+	"\vSetReplicas\x12\x1d.assent.v1.SetReplicasRequest\x1a\x12.assent.v1.Cluster\"\x1f\x82\xd3\xe4\x93\x02\x19:\x01*\x1a\x14/v1/cluster/replicas\x12i\n" +
+	"\vGrowCluster\x12\x1d.assent.v1.GrowClusterRequest\x1a\x1e.assent.v1.GrowClusterResponse\"\x1b\x82\xd3\xe4\x93\x02\x15:\x01*\"\x10/v1/cluster:grow\x12t\n" +
 	"\rTransferShard\x12\x1f.assent.v1.TransferShardRequest\x1a\x12.assent.v1.Cluster\".\x82\xd3\xe4\x93\x02(:\x01*\"#/v1/cluster/shards/{shard}:transfer\x12c\n" +
 	"\x0eReleaseCluster\x12 .assent.v1.ReleaseClusterRequest\x1a\x12.assent.v1.Cluster\"\x1b\x82\xd3\xe4\x93\x02\x15\"\x13/v1/cluster:release\x12n\n" +
 	"\x10ListAuditEntries\x12\".assent.v1.ListAuditEntriesRequest\x1a#.assent.v1.ListAuditEntriesResponse\"\x11\x82\xd3\xe4\x93\x02\v\x12\t/v1/audit\x12e\n" +
@@ -9756,7 +9952,7 @@ func file_assent_v1_assent_proto_rawDescGZIP() []byte {
 }
 
 var file_assent_v1_assent_proto_enumTypes = make([]protoimpl.EnumInfo, 14)
-var file_assent_v1_assent_proto_msgTypes = make([]protoimpl.MessageInfo, 107)
+var file_assent_v1_assent_proto_msgTypes = make([]protoimpl.MessageInfo, 110)
 var file_assent_v1_assent_proto_goTypes = []any{
 	(When)(0),                           // 0: assent.v1.When
 	(LockMode)(0),                       // 1: assent.v1.LockMode
@@ -9855,53 +10051,56 @@ var file_assent_v1_assent_proto_goTypes = []any{
 	(*UndrainNodeRequest)(nil),          // 94: assent.v1.UndrainNodeRequest
 	(*RemoveNodeRequest)(nil),           // 95: assent.v1.RemoveNodeRequest
 	(*SetReplicasRequest)(nil),          // 96: assent.v1.SetReplicasRequest
-	(*TransferShardRequest)(nil),        // 97: assent.v1.TransferShardRequest
-	(*ReleaseClusterRequest)(nil),       // 98: assent.v1.ReleaseClusterRequest
-	(*Cluster)(nil),                     // 99: assent.v1.Cluster
-	(*ClusterNode)(nil),                 // 100: assent.v1.ClusterNode
-	(*ShardPlacement)(nil),              // 101: assent.v1.ShardPlacement
-	(*LaggingVoter)(nil),                // 102: assent.v1.LaggingVoter
-	(*ListAuditEntriesRequest)(nil),     // 103: assent.v1.ListAuditEntriesRequest
-	(*ListAuditEntriesResponse)(nil),    // 104: assent.v1.ListAuditEntriesResponse
-	(*AuditEntry)(nil),                  // 105: assent.v1.AuditEntry
-	(*ListFindingsRequest)(nil),         // 106: assent.v1.ListFindingsRequest
-	(*ListFindingsResponse)(nil),        // 107: assent.v1.ListFindingsResponse
-	(*Finding)(nil),                     // 108: assent.v1.Finding
-	(*Affected)(nil),                    // 109: assent.v1.Affected
-	(*WayOut)(nil),                      // 110: assent.v1.WayOut
-	nil,                                 // 111: assent.v1.SubmitTransactionRequest.LabelsEntry
-	nil,                                 // 112: assent.v1.BeginTransactionRequest.LabelsEntry
-	nil,                                 // 113: assent.v1.Transaction.LabelsEntry
-	nil,                                 // 114: assent.v1.Transaction.LockPartitionsEntry
-	nil,                                 // 115: assent.v1.PutServiceRequest.ActionsEntry
-	nil,                                 // 116: assent.v1.PutServiceRequest.OperationsEntry
-	nil,                                 // 117: assent.v1.Declaration.ParamsEntry
-	nil,                                 // 118: assent.v1.Action.ParamsEntry
-	nil,                                 // 119: assent.v1.Service.ActionsEntry
-	nil,                                 // 120: assent.v1.Service.OperationsEntry
-	(*durationpb.Duration)(nil),         // 121: google.protobuf.Duration
-	(*structpb.ListValue)(nil),          // 122: google.protobuf.ListValue
-	(*timestamppb.Timestamp)(nil),       // 123: google.protobuf.Timestamp
-	(*structpb.Struct)(nil),             // 124: google.protobuf.Struct
+	(*GrowClusterRequest)(nil),          // 97: assent.v1.GrowClusterRequest
+	(*GrowClusterResponse)(nil),         // 98: assent.v1.GrowClusterResponse
+	(*GrowthChange)(nil),                // 99: assent.v1.GrowthChange
+	(*TransferShardRequest)(nil),        // 100: assent.v1.TransferShardRequest
+	(*ReleaseClusterRequest)(nil),       // 101: assent.v1.ReleaseClusterRequest
+	(*Cluster)(nil),                     // 102: assent.v1.Cluster
+	(*ClusterNode)(nil),                 // 103: assent.v1.ClusterNode
+	(*ShardPlacement)(nil),              // 104: assent.v1.ShardPlacement
+	(*LaggingVoter)(nil),                // 105: assent.v1.LaggingVoter
+	(*ListAuditEntriesRequest)(nil),     // 106: assent.v1.ListAuditEntriesRequest
+	(*ListAuditEntriesResponse)(nil),    // 107: assent.v1.ListAuditEntriesResponse
+	(*AuditEntry)(nil),                  // 108: assent.v1.AuditEntry
+	(*ListFindingsRequest)(nil),         // 109: assent.v1.ListFindingsRequest
+	(*ListFindingsResponse)(nil),        // 110: assent.v1.ListFindingsResponse
+	(*Finding)(nil),                     // 111: assent.v1.Finding
+	(*Affected)(nil),                    // 112: assent.v1.Affected
+	(*WayOut)(nil),                      // 113: assent.v1.WayOut
+	nil,                                 // 114: assent.v1.SubmitTransactionRequest.LabelsEntry
+	nil,                                 // 115: assent.v1.BeginTransactionRequest.LabelsEntry
+	nil,                                 // 116: assent.v1.Transaction.LabelsEntry
+	nil,                                 // 117: assent.v1.Transaction.LockPartitionsEntry
+	nil,                                 // 118: assent.v1.PutServiceRequest.ActionsEntry
+	nil,                                 // 119: assent.v1.PutServiceRequest.OperationsEntry
+	nil,                                 // 120: assent.v1.Declaration.ParamsEntry
+	nil,                                 // 121: assent.v1.Action.ParamsEntry
+	nil,                                 // 122: assent.v1.Service.ActionsEntry
+	nil,                                 // 123: assent.v1.Service.OperationsEntry
+	(*durationpb.Duration)(nil),         // 124: google.protobuf.Duration
+	(*structpb.ListValue)(nil),          // 125: google.protobuf.ListValue
+	(*timestamppb.Timestamp)(nil),       // 126: google.protobuf.Timestamp
+	(*structpb.Struct)(nil),             // 127: google.protobuf.Struct
 }
 var file_assent_v1_assent_proto_depIdxs = []int32{
 	35,  // 0: assent.v1.SubmitTransactionRequest.operations:type_name -> assent.v1.Operation
-	121, // 1: assent.v1.SubmitTransactionRequest.timeout:type_name -> google.protobuf.Duration
+	124, // 1: assent.v1.SubmitTransactionRequest.timeout:type_name -> google.protobuf.Duration
 	2,   // 2: assent.v1.SubmitTransactionRequest.wait:type_name -> assent.v1.WaitMode
-	111, // 3: assent.v1.SubmitTransactionRequest.labels:type_name -> assent.v1.SubmitTransactionRequest.LabelsEntry
+	114, // 3: assent.v1.SubmitTransactionRequest.labels:type_name -> assent.v1.SubmitTransactionRequest.LabelsEntry
 	15,  // 4: assent.v1.SubmitTransactionRequest.decided_by:type_name -> assent.v1.DecidedBy
-	121, // 5: assent.v1.SubmitTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
+	124, // 5: assent.v1.SubmitTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
 	36,  // 6: assent.v1.DecidedBy.locks:type_name -> assent.v1.Lock
-	121, // 7: assent.v1.BeginTransactionRequest.timeout:type_name -> google.protobuf.Duration
-	121, // 8: assent.v1.BeginTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
+	124, // 7: assent.v1.BeginTransactionRequest.timeout:type_name -> google.protobuf.Duration
+	124, // 8: assent.v1.BeginTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
 	18,  // 9: assent.v1.BeginTransactionRequest.check:type_name -> assent.v1.Check
-	112, // 10: assent.v1.BeginTransactionRequest.labels:type_name -> assent.v1.BeginTransactionRequest.LabelsEntry
+	115, // 10: assent.v1.BeginTransactionRequest.labels:type_name -> assent.v1.BeginTransactionRequest.LabelsEntry
 	20,  // 11: assent.v1.EnlistOperationsRequest.operations:type_name -> assent.v1.StepOperation
 	21,  // 12: assent.v1.EnlistOperationsRequest.locks:type_name -> assent.v1.ServiceLock
 	36,  // 13: assent.v1.StepOperation.locks:type_name -> assent.v1.Lock
 	0,   // 14: assent.v1.StepOperation.when:type_name -> assent.v1.When
-	122, // 15: assent.v1.StepOperation.after:type_name -> google.protobuf.ListValue
-	121, // 16: assent.v1.StepOperation.delay:type_name -> google.protobuf.Duration
+	125, // 15: assent.v1.StepOperation.after:type_name -> google.protobuf.ListValue
+	124, // 16: assent.v1.StepOperation.delay:type_name -> google.protobuf.Duration
 	1,   // 17: assent.v1.ServiceLock.mode:type_name -> assent.v1.LockMode
 	64,  // 18: assent.v1.EnlistOperationsResponse.transaction:type_name -> assent.v1.Transaction
 	21,  // 19: assent.v1.AcquireLocksRequest.locks:type_name -> assent.v1.ServiceLock
@@ -9909,37 +10108,37 @@ var file_assent_v1_assent_proto_depIdxs = []int32{
 	29,  // 21: assent.v1.ListLocksResponse.locks:type_name -> assent.v1.LockInfo
 	30,  // 22: assent.v1.LockInfo.holders:type_name -> assent.v1.LockOwner
 	30,  // 23: assent.v1.LockInfo.waiters:type_name -> assent.v1.LockOwner
-	123, // 24: assent.v1.LockOwner.age:type_name -> google.protobuf.Timestamp
-	123, // 25: assent.v1.LockOwner.since:type_name -> google.protobuf.Timestamp
+	126, // 24: assent.v1.LockOwner.age:type_name -> google.protobuf.Timestamp
+	126, // 25: assent.v1.LockOwner.since:type_name -> google.protobuf.Timestamp
 	33,  // 26: assent.v1.ListDeadlocksResponse.deadlocks:type_name -> assent.v1.Deadlock
-	123, // 27: assent.v1.Deadlock.at:type_name -> google.protobuf.Timestamp
+	126, // 27: assent.v1.Deadlock.at:type_name -> google.protobuf.Timestamp
 	34,  // 28: assent.v1.Deadlock.cycle:type_name -> assent.v1.DeadlockWait
 	36,  // 29: assent.v1.Operation.locks:type_name -> assent.v1.Lock
 	0,   // 30: assent.v1.Operation.when:type_name -> assent.v1.When
-	122, // 31: assent.v1.Operation.after:type_name -> google.protobuf.ListValue
-	121, // 32: assent.v1.Operation.delay:type_name -> google.protobuf.Duration
+	125, // 31: assent.v1.Operation.after:type_name -> google.protobuf.ListValue
+	124, // 32: assent.v1.Operation.delay:type_name -> google.protobuf.Duration
 	1,   // 33: assent.v1.Lock.mode:type_name -> assent.v1.LockMode
 	3,   // 34: assent.v1.KeyOutcome.state:type_name -> assent.v1.KeyState
 	64,  // 35: assent.v1.KeyOutcome.transaction:type_name -> assent.v1.Transaction
-	123, // 36: assent.v1.KeyOutcome.known_since:type_name -> google.protobuf.Timestamp
-	121, // 37: assent.v1.ListTransactionsRequest.older_than:type_name -> google.protobuf.Duration
+	126, // 36: assent.v1.KeyOutcome.known_since:type_name -> google.protobuf.Timestamp
+	124, // 37: assent.v1.ListTransactionsRequest.older_than:type_name -> google.protobuf.Duration
 	64,  // 38: assent.v1.ListTransactionsResponse.transactions:type_name -> assent.v1.Transaction
 	42,  // 39: assent.v1.ListTransactionsResponse.history:type_name -> assent.v1.HistoryCoverage
-	123, // 40: assent.v1.HistoryCoverage.complete_since:type_name -> google.protobuf.Timestamp
+	126, // 40: assent.v1.HistoryCoverage.complete_since:type_name -> google.protobuf.Timestamp
 	43,  // 41: assent.v1.HistoryCoverage.gaps:type_name -> assent.v1.HistoryGap
-	123, // 42: assent.v1.HistoryGap.from:type_name -> google.protobuf.Timestamp
-	123, // 43: assent.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
+	126, // 42: assent.v1.HistoryGap.from:type_name -> google.protobuf.Timestamp
+	126, // 43: assent.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
 	64,  // 44: assent.v1.ExportHistoryResponse.transactions:type_name -> assent.v1.Transaction
 	43,  // 45: assent.v1.ExportHistoryResponse.skipped:type_name -> assent.v1.HistoryGap
 	42,  // 46: assent.v1.ExportHistoryResponse.history:type_name -> assent.v1.HistoryCoverage
 	48,  // 47: assent.v1.HistoryStatus.nodes:type_name -> assent.v1.NodeHistory
 	4,   // 48: assent.v1.NodeHistory.state:type_name -> assent.v1.HistoryState
-	121, // 49: assent.v1.NodeHistory.max_age:type_name -> google.protobuf.Duration
-	123, // 50: assent.v1.NodeHistory.oldest_at:type_name -> google.protobuf.Timestamp
-	123, // 51: assent.v1.NodeHistory.trimmed_at:type_name -> google.protobuf.Timestamp
-	123, // 52: assent.v1.NodeHistory.complete_since:type_name -> google.protobuf.Timestamp
+	124, // 49: assent.v1.NodeHistory.max_age:type_name -> google.protobuf.Duration
+	126, // 50: assent.v1.NodeHistory.oldest_at:type_name -> google.protobuf.Timestamp
+	126, // 51: assent.v1.NodeHistory.trimmed_at:type_name -> google.protobuf.Timestamp
+	126, // 52: assent.v1.NodeHistory.complete_since:type_name -> google.protobuf.Timestamp
 	43,  // 53: assent.v1.NodeHistory.gaps:type_name -> assent.v1.HistoryGap
-	123, // 54: assent.v1.NodeHistory.keys_known_since:type_name -> google.protobuf.Timestamp
+	126, // 54: assent.v1.NodeHistory.keys_known_since:type_name -> google.protobuf.Timestamp
 	5,   // 55: assent.v1.ResolveTransactionRequest.after_commit:type_name -> assent.v1.AfterCommit
 	9,   // 56: assent.v1.SettleBranchRequest.outcome:type_name -> assent.v1.Outcome
 	64,  // 57: assent.v1.RepairReservationResponse.transaction:type_name -> assent.v1.Transaction
@@ -9950,177 +10149,180 @@ var file_assent_v1_assent_proto_depIdxs = []int32{
 	6,   // 62: assent.v1.Transaction.state:type_name -> assent.v1.TransactionState
 	65,  // 63: assent.v1.Transaction.abort:type_name -> assent.v1.Abort
 	66,  // 64: assent.v1.Transaction.branches:type_name -> assent.v1.Branch
-	121, // 65: assent.v1.Transaction.timeout:type_name -> google.protobuf.Duration
+	124, // 65: assent.v1.Transaction.timeout:type_name -> google.protobuf.Duration
 	68,  // 66: assent.v1.Transaction.waits_for:type_name -> assent.v1.LockWait
-	123, // 67: assent.v1.Transaction.began_at:type_name -> google.protobuf.Timestamp
-	123, // 68: assent.v1.Transaction.granted_at:type_name -> google.protobuf.Timestamp
-	123, // 69: assent.v1.Transaction.decided_at:type_name -> google.protobuf.Timestamp
-	123, // 70: assent.v1.Transaction.ended_at:type_name -> google.protobuf.Timestamp
-	121, // 71: assent.v1.Transaction.idle_timeout:type_name -> google.protobuf.Duration
-	123, // 72: assent.v1.Transaction.age:type_name -> google.protobuf.Timestamp
-	113, // 73: assent.v1.Transaction.labels:type_name -> assent.v1.Transaction.LabelsEntry
+	126, // 67: assent.v1.Transaction.began_at:type_name -> google.protobuf.Timestamp
+	126, // 68: assent.v1.Transaction.granted_at:type_name -> google.protobuf.Timestamp
+	126, // 69: assent.v1.Transaction.decided_at:type_name -> google.protobuf.Timestamp
+	126, // 70: assent.v1.Transaction.ended_at:type_name -> google.protobuf.Timestamp
+	124, // 71: assent.v1.Transaction.idle_timeout:type_name -> google.protobuf.Duration
+	126, // 72: assent.v1.Transaction.age:type_name -> google.protobuf.Timestamp
+	116, // 73: assent.v1.Transaction.labels:type_name -> assent.v1.Transaction.LabelsEntry
 	21,  // 74: assent.v1.Transaction.keys:type_name -> assent.v1.ServiceLock
-	114, // 75: assent.v1.Transaction.lock_partitions:type_name -> assent.v1.Transaction.LockPartitionsEntry
-	123, // 76: assent.v1.Transaction.ready_at:type_name -> google.protobuf.Timestamp
+	117, // 75: assent.v1.Transaction.lock_partitions:type_name -> assent.v1.Transaction.LockPartitionsEntry
+	126, // 76: assent.v1.Transaction.ready_at:type_name -> google.protobuf.Timestamp
 	16,  // 77: assent.v1.Transaction.mark:type_name -> assent.v1.Mark
 	7,   // 78: assent.v1.Branch.state:type_name -> assent.v1.BranchState
 	8,   // 79: assent.v1.Branch.vote:type_name -> assent.v1.Vote
 	9,   // 80: assent.v1.Branch.hazard:type_name -> assent.v1.Outcome
-	123, // 81: assent.v1.Branch.retry_at:type_name -> google.protobuf.Timestamp
+	126, // 81: assent.v1.Branch.retry_at:type_name -> google.protobuf.Timestamp
 	67,  // 82: assent.v1.Branch.settlement:type_name -> assent.v1.Settlement
 	0,   // 83: assent.v1.Branch.when:type_name -> assent.v1.When
-	123, // 84: assent.v1.Branch.failing_since:type_name -> google.protobuf.Timestamp
+	126, // 84: assent.v1.Branch.failing_since:type_name -> google.protobuf.Timestamp
 	9,   // 85: assent.v1.Settlement.outcome:type_name -> assent.v1.Outcome
-	123, // 86: assent.v1.Settlement.at:type_name -> google.protobuf.Timestamp
+	126, // 86: assent.v1.Settlement.at:type_name -> google.protobuf.Timestamp
 	72,  // 87: assent.v1.PutServiceRequest.http:type_name -> assent.v1.HttpEndpoints
 	10,  // 88: assent.v1.PutServiceRequest.capabilities:type_name -> assent.v1.Capability
 	11,  // 89: assent.v1.PutServiceRequest.isolation:type_name -> assent.v1.Isolation
 	73,  // 90: assent.v1.PutServiceRequest.limits:type_name -> assent.v1.ServiceLimits
-	115, // 91: assent.v1.PutServiceRequest.actions:type_name -> assent.v1.PutServiceRequest.ActionsEntry
-	116, // 92: assent.v1.PutServiceRequest.operations:type_name -> assent.v1.PutServiceRequest.OperationsEntry
-	117, // 93: assent.v1.Declaration.params:type_name -> assent.v1.Declaration.ParamsEntry
+	118, // 91: assent.v1.PutServiceRequest.actions:type_name -> assent.v1.PutServiceRequest.ActionsEntry
+	119, // 92: assent.v1.PutServiceRequest.operations:type_name -> assent.v1.PutServiceRequest.OperationsEntry
+	120, // 93: assent.v1.Declaration.params:type_name -> assent.v1.Declaration.ParamsEntry
 	36,  // 94: assent.v1.Declaration.locks:type_name -> assent.v1.Lock
-	121, // 95: assent.v1.Action.timeout:type_name -> google.protobuf.Duration
-	118, // 96: assent.v1.Action.params:type_name -> assent.v1.Action.ParamsEntry
+	124, // 95: assent.v1.Action.timeout:type_name -> google.protobuf.Duration
+	121, // 96: assent.v1.Action.params:type_name -> assent.v1.Action.ParamsEntry
 	36,  // 97: assent.v1.Action.locks:type_name -> assent.v1.Lock
-	124, // 98: assent.v1.Action.done_bodies:type_name -> google.protobuf.Struct
-	124, // 99: assent.v1.Action.refused_bodies:type_name -> google.protobuf.Struct
-	124, // 100: assent.v1.Action.undone_bodies:type_name -> google.protobuf.Struct
-	124, // 101: assent.v1.Action.undo_request:type_name -> google.protobuf.Struct
-	121, // 102: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
-	121, // 103: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
+	127, // 98: assent.v1.Action.done_bodies:type_name -> google.protobuf.Struct
+	127, // 99: assent.v1.Action.refused_bodies:type_name -> google.protobuf.Struct
+	127, // 100: assent.v1.Action.undone_bodies:type_name -> google.protobuf.Struct
+	127, // 101: assent.v1.Action.undo_request:type_name -> google.protobuf.Struct
+	124, // 102: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
+	124, // 103: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
 	72,  // 104: assent.v1.Service.http:type_name -> assent.v1.HttpEndpoints
 	10,  // 105: assent.v1.Service.capabilities:type_name -> assent.v1.Capability
 	11,  // 106: assent.v1.Service.isolation:type_name -> assent.v1.Isolation
 	73,  // 107: assent.v1.Service.limits:type_name -> assent.v1.ServiceLimits
 	12,  // 108: assent.v1.Service.state:type_name -> assent.v1.ServiceState
-	123, // 109: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
-	123, // 110: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
+	126, // 109: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
+	126, // 110: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
 	85,  // 111: assent.v1.Service.health:type_name -> assent.v1.ServiceHealth
-	119, // 112: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
+	122, // 112: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
 	75,  // 113: assent.v1.Service.instances:type_name -> assent.v1.Instance
-	120, // 114: assent.v1.Service.operations:type_name -> assent.v1.Service.OperationsEntry
-	123, // 115: assent.v1.Instance.updated_at:type_name -> google.protobuf.Timestamp
-	123, // 116: assent.v1.Instance.renewed_at:type_name -> google.protobuf.Timestamp
+	123, // 114: assent.v1.Service.operations:type_name -> assent.v1.Service.OperationsEntry
+	126, // 115: assent.v1.Instance.updated_at:type_name -> google.protobuf.Timestamp
+	126, // 116: assent.v1.Instance.renewed_at:type_name -> google.protobuf.Timestamp
 	76,  // 117: assent.v1.Instance.health:type_name -> assent.v1.InstanceHealth
-	123, // 118: assent.v1.InstanceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	121, // 119: assent.v1.RenewInstanceResponse.renew_after:type_name -> google.protobuf.Duration
+	126, // 118: assent.v1.InstanceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	124, // 119: assent.v1.RenewInstanceResponse.renew_after:type_name -> google.protobuf.Duration
 	64,  // 120: assent.v1.LostCommits.transactions:type_name -> assent.v1.Transaction
-	123, // 121: assent.v1.LostCommits.compared_at:type_name -> google.protobuf.Timestamp
-	123, // 122: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
-	123, // 123: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	123, // 124: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
-	123, // 125: assent.v1.ServiceHealth.messages_failing_since:type_name -> google.protobuf.Timestamp
+	126, // 121: assent.v1.LostCommits.compared_at:type_name -> google.protobuf.Timestamp
+	126, // 122: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
+	126, // 123: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	126, // 124: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
+	126, // 125: assent.v1.ServiceHealth.messages_failing_since:type_name -> google.protobuf.Timestamp
 	74,  // 126: assent.v1.ListServicesResponse.services:type_name -> assent.v1.Service
 	74,  // 127: assent.v1.WakeServiceResponse.service:type_name -> assent.v1.Service
-	100, // 128: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
-	101, // 129: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
-	13,  // 130: assent.v1.ClusterNode.state:type_name -> assent.v1.NodeState
-	102, // 131: assent.v1.ShardPlacement.lagging:type_name -> assent.v1.LaggingVoter
-	105, // 132: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
-	123, // 133: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
-	123, // 134: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
-	108, // 135: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
-	121, // 136: assent.v1.ListFindingsResponse.keys_kept_for:type_name -> google.protobuf.Duration
-	123, // 137: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
-	109, // 138: assent.v1.Finding.affected:type_name -> assent.v1.Affected
-	123, // 139: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
-	110, // 140: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
-	71,  // 141: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
-	70,  // 142: assent.v1.PutServiceRequest.OperationsEntry.value:type_name -> assent.v1.Declaration
-	71,  // 143: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
-	70,  // 144: assent.v1.Service.OperationsEntry.value:type_name -> assent.v1.Declaration
-	14,  // 145: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
-	17,  // 146: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
-	19,  // 147: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
-	23,  // 148: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
-	24,  // 149: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
-	25,  // 150: assent.v1.TransactionService.OrderTransaction:input_type -> assent.v1.OrderTransactionRequest
-	26,  // 151: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
-	27,  // 152: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
-	31,  // 153: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
-	37,  // 154: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
-	38,  // 155: assent.v1.TransactionService.GetKeyOutcome:input_type -> assent.v1.GetKeyOutcomeRequest
-	40,  // 156: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
-	44,  // 157: assent.v1.TransactionService.ExportHistory:input_type -> assent.v1.ExportHistoryRequest
-	46,  // 158: assent.v1.TransactionService.GetHistoryStatus:input_type -> assent.v1.GetHistoryStatusRequest
-	49,  // 159: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
-	50,  // 160: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
-	51,  // 161: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
-	52,  // 162: assent.v1.TransactionService.RetryBranch:input_type -> assent.v1.RetryBranchRequest
-	53,  // 163: assent.v1.TransactionService.RepublishMessage:input_type -> assent.v1.RepublishMessageRequest
-	54,  // 164: assent.v1.TransactionService.RepairReservation:input_type -> assent.v1.RepairReservationRequest
-	56,  // 165: assent.v1.TransactionService.CheckOrphan:input_type -> assent.v1.CheckOrphanRequest
-	58,  // 166: assent.v1.TransactionService.ListRecovery:input_type -> assent.v1.ListRecoveryRequest
-	62,  // 167: assent.v1.TransactionService.FinishOrphans:input_type -> assent.v1.FinishOrphansRequest
-	69,  // 168: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
-	86,  // 169: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
-	87,  // 170: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
-	91,  // 171: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
-	89,  // 172: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
-	77,  // 173: assent.v1.RegistryService.RenewInstance:input_type -> assent.v1.RenewInstanceRequest
-	84,  // 174: assent.v1.RegistryService.RemoveInstance:input_type -> assent.v1.RemoveInstanceRequest
-	79,  // 175: assent.v1.RegistryService.AcceptBroker:input_type -> assent.v1.AcceptBrokerRequest
-	80,  // 176: assent.v1.RegistryService.VerifyService:input_type -> assent.v1.VerifyServiceRequest
-	81,  // 177: assent.v1.RegistryService.ListLostCommits:input_type -> assent.v1.ListLostCommitsRequest
-	82,  // 178: assent.v1.RegistryService.ResolveLostCommits:input_type -> assent.v1.ResolveLostCommitsRequest
-	92,  // 179: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
-	93,  // 180: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
-	94,  // 181: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
-	95,  // 182: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
-	96,  // 183: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
-	97,  // 184: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
-	98,  // 185: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
-	103, // 186: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
-	106, // 187: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
-	64,  // 188: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
-	64,  // 189: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
-	22,  // 190: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
-	64,  // 191: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
-	64,  // 192: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
-	64,  // 193: assent.v1.TransactionService.OrderTransaction:output_type -> assent.v1.Transaction
-	64,  // 194: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
-	28,  // 195: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
-	32,  // 196: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
-	64,  // 197: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
-	39,  // 198: assent.v1.TransactionService.GetKeyOutcome:output_type -> assent.v1.KeyOutcome
-	41,  // 199: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
-	45,  // 200: assent.v1.TransactionService.ExportHistory:output_type -> assent.v1.ExportHistoryResponse
-	47,  // 201: assent.v1.TransactionService.GetHistoryStatus:output_type -> assent.v1.HistoryStatus
-	64,  // 202: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
-	64,  // 203: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
-	64,  // 204: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
-	63,  // 205: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
-	63,  // 206: assent.v1.TransactionService.RepublishMessage:output_type -> assent.v1.RetryBranchResponse
-	55,  // 207: assent.v1.TransactionService.RepairReservation:output_type -> assent.v1.RepairReservationResponse
-	57,  // 208: assent.v1.TransactionService.CheckOrphan:output_type -> assent.v1.CheckOrphanResponse
-	59,  // 209: assent.v1.TransactionService.ListRecovery:output_type -> assent.v1.ListRecoveryResponse
-	60,  // 210: assent.v1.TransactionService.FinishOrphans:output_type -> assent.v1.RecoveryEntry
-	74,  // 211: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
-	74,  // 212: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
-	88,  // 213: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
-	74,  // 214: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
-	90,  // 215: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
-	78,  // 216: assent.v1.RegistryService.RenewInstance:output_type -> assent.v1.RenewInstanceResponse
-	74,  // 217: assent.v1.RegistryService.RemoveInstance:output_type -> assent.v1.Service
-	74,  // 218: assent.v1.RegistryService.AcceptBroker:output_type -> assent.v1.Service
-	83,  // 219: assent.v1.RegistryService.VerifyService:output_type -> assent.v1.LostCommits
-	83,  // 220: assent.v1.RegistryService.ListLostCommits:output_type -> assent.v1.LostCommits
-	83,  // 221: assent.v1.RegistryService.ResolveLostCommits:output_type -> assent.v1.LostCommits
-	99,  // 222: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
-	99,  // 223: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
-	99,  // 224: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
-	99,  // 225: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
-	99,  // 226: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
-	99,  // 227: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
-	99,  // 228: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
-	104, // 229: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
-	107, // 230: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
-	188, // [188:231] is the sub-list for method output_type
-	145, // [145:188] is the sub-list for method input_type
-	145, // [145:145] is the sub-list for extension type_name
-	145, // [145:145] is the sub-list for extension extendee
-	0,   // [0:145] is the sub-list for field type_name
+	99,  // 128: assent.v1.GrowClusterResponse.changes:type_name -> assent.v1.GrowthChange
+	103, // 129: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
+	104, // 130: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
+	13,  // 131: assent.v1.ClusterNode.state:type_name -> assent.v1.NodeState
+	105, // 132: assent.v1.ShardPlacement.lagging:type_name -> assent.v1.LaggingVoter
+	108, // 133: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
+	126, // 134: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
+	126, // 135: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
+	111, // 136: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
+	124, // 137: assent.v1.ListFindingsResponse.keys_kept_for:type_name -> google.protobuf.Duration
+	126, // 138: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
+	112, // 139: assent.v1.Finding.affected:type_name -> assent.v1.Affected
+	126, // 140: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
+	113, // 141: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
+	71,  // 142: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
+	70,  // 143: assent.v1.PutServiceRequest.OperationsEntry.value:type_name -> assent.v1.Declaration
+	71,  // 144: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
+	70,  // 145: assent.v1.Service.OperationsEntry.value:type_name -> assent.v1.Declaration
+	14,  // 146: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
+	17,  // 147: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
+	19,  // 148: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
+	23,  // 149: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
+	24,  // 150: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
+	25,  // 151: assent.v1.TransactionService.OrderTransaction:input_type -> assent.v1.OrderTransactionRequest
+	26,  // 152: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
+	27,  // 153: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
+	31,  // 154: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
+	37,  // 155: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
+	38,  // 156: assent.v1.TransactionService.GetKeyOutcome:input_type -> assent.v1.GetKeyOutcomeRequest
+	40,  // 157: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
+	44,  // 158: assent.v1.TransactionService.ExportHistory:input_type -> assent.v1.ExportHistoryRequest
+	46,  // 159: assent.v1.TransactionService.GetHistoryStatus:input_type -> assent.v1.GetHistoryStatusRequest
+	49,  // 160: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
+	50,  // 161: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
+	51,  // 162: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
+	52,  // 163: assent.v1.TransactionService.RetryBranch:input_type -> assent.v1.RetryBranchRequest
+	53,  // 164: assent.v1.TransactionService.RepublishMessage:input_type -> assent.v1.RepublishMessageRequest
+	54,  // 165: assent.v1.TransactionService.RepairReservation:input_type -> assent.v1.RepairReservationRequest
+	56,  // 166: assent.v1.TransactionService.CheckOrphan:input_type -> assent.v1.CheckOrphanRequest
+	58,  // 167: assent.v1.TransactionService.ListRecovery:input_type -> assent.v1.ListRecoveryRequest
+	62,  // 168: assent.v1.TransactionService.FinishOrphans:input_type -> assent.v1.FinishOrphansRequest
+	69,  // 169: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
+	86,  // 170: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
+	87,  // 171: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
+	91,  // 172: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
+	89,  // 173: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
+	77,  // 174: assent.v1.RegistryService.RenewInstance:input_type -> assent.v1.RenewInstanceRequest
+	84,  // 175: assent.v1.RegistryService.RemoveInstance:input_type -> assent.v1.RemoveInstanceRequest
+	79,  // 176: assent.v1.RegistryService.AcceptBroker:input_type -> assent.v1.AcceptBrokerRequest
+	80,  // 177: assent.v1.RegistryService.VerifyService:input_type -> assent.v1.VerifyServiceRequest
+	81,  // 178: assent.v1.RegistryService.ListLostCommits:input_type -> assent.v1.ListLostCommitsRequest
+	82,  // 179: assent.v1.RegistryService.ResolveLostCommits:input_type -> assent.v1.ResolveLostCommitsRequest
+	92,  // 180: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
+	93,  // 181: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
+	94,  // 182: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
+	95,  // 183: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
+	96,  // 184: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
+	97,  // 185: assent.v1.ClusterService.GrowCluster:input_type -> assent.v1.GrowClusterRequest
+	100, // 186: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
+	101, // 187: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
+	106, // 188: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
+	109, // 189: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
+	64,  // 190: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
+	64,  // 191: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
+	22,  // 192: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
+	64,  // 193: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
+	64,  // 194: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
+	64,  // 195: assent.v1.TransactionService.OrderTransaction:output_type -> assent.v1.Transaction
+	64,  // 196: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
+	28,  // 197: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
+	32,  // 198: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
+	64,  // 199: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
+	39,  // 200: assent.v1.TransactionService.GetKeyOutcome:output_type -> assent.v1.KeyOutcome
+	41,  // 201: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
+	45,  // 202: assent.v1.TransactionService.ExportHistory:output_type -> assent.v1.ExportHistoryResponse
+	47,  // 203: assent.v1.TransactionService.GetHistoryStatus:output_type -> assent.v1.HistoryStatus
+	64,  // 204: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
+	64,  // 205: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
+	64,  // 206: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
+	63,  // 207: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
+	63,  // 208: assent.v1.TransactionService.RepublishMessage:output_type -> assent.v1.RetryBranchResponse
+	55,  // 209: assent.v1.TransactionService.RepairReservation:output_type -> assent.v1.RepairReservationResponse
+	57,  // 210: assent.v1.TransactionService.CheckOrphan:output_type -> assent.v1.CheckOrphanResponse
+	59,  // 211: assent.v1.TransactionService.ListRecovery:output_type -> assent.v1.ListRecoveryResponse
+	60,  // 212: assent.v1.TransactionService.FinishOrphans:output_type -> assent.v1.RecoveryEntry
+	74,  // 213: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
+	74,  // 214: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
+	88,  // 215: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
+	74,  // 216: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
+	90,  // 217: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
+	78,  // 218: assent.v1.RegistryService.RenewInstance:output_type -> assent.v1.RenewInstanceResponse
+	74,  // 219: assent.v1.RegistryService.RemoveInstance:output_type -> assent.v1.Service
+	74,  // 220: assent.v1.RegistryService.AcceptBroker:output_type -> assent.v1.Service
+	83,  // 221: assent.v1.RegistryService.VerifyService:output_type -> assent.v1.LostCommits
+	83,  // 222: assent.v1.RegistryService.ListLostCommits:output_type -> assent.v1.LostCommits
+	83,  // 223: assent.v1.RegistryService.ResolveLostCommits:output_type -> assent.v1.LostCommits
+	102, // 224: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
+	102, // 225: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
+	102, // 226: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
+	102, // 227: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
+	102, // 228: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
+	98,  // 229: assent.v1.ClusterService.GrowCluster:output_type -> assent.v1.GrowClusterResponse
+	102, // 230: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
+	102, // 231: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
+	107, // 232: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
+	110, // 233: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
+	190, // [190:234] is the sub-list for method output_type
+	146, // [146:190] is the sub-list for method input_type
+	146, // [146:146] is the sub-list for extension type_name
+	146, // [146:146] is the sub-list for extension extendee
+	0,   // [0:146] is the sub-list for field type_name
 }
 
 func init() { file_assent_v1_assent_proto_init() }
@@ -10138,7 +10340,7 @@ func file_assent_v1_assent_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_assent_v1_assent_proto_rawDesc), len(file_assent_v1_assent_proto_rawDesc)),
 			NumEnums:      14,
-			NumMessages:   107,
+			NumMessages:   110,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -1626,6 +1626,7 @@ const (
 	ClusterService_UndrainNode_FullMethodName      = "/assent.v1.ClusterService/UndrainNode"
 	ClusterService_RemoveNode_FullMethodName       = "/assent.v1.ClusterService/RemoveNode"
 	ClusterService_SetReplicas_FullMethodName      = "/assent.v1.ClusterService/SetReplicas"
+	ClusterService_GrowCluster_FullMethodName      = "/assent.v1.ClusterService/GrowCluster"
 	ClusterService_TransferShard_FullMethodName    = "/assent.v1.ClusterService/TransferShard"
 	ClusterService_ReleaseCluster_FullMethodName   = "/assent.v1.ClusterService/ReleaseCluster"
 	ClusterService_ListAuditEntries_FullMethodName = "/assent.v1.ClusterService/ListAuditEntries"
@@ -1652,6 +1653,10 @@ type ClusterServiceClient interface {
 	// Set the number of voters per shard, for current and future nodes. Returns immediately; voters
 	// are added and removed one at a time.
 	SetReplicas(ctx context.Context, in *SetReplicasRequest, opts ...grpc.CallOption) (*Cluster, error)
+	// Split the only shard of a running cluster into several. A cluster grows once, and that cannot be
+	// undone. Returns when the growth is committed; every node then restarts itself. Repeat the
+	// request until the state is "grown". A failed check gives CANNOT_GROW, and changes nothing.
+	GrowCluster(ctx context.Context, in *GrowClusterRequest, opts ...grpc.CallOption) (*GrowClusterResponse, error)
 	// Transfer the leadership of a shard to another voter.
 	TransferShard(ctx context.Context, in *TransferShardRequest, opts ...grpc.CallOption) (*Cluster, error)
 	// Release a cluster that was restored with --hold: services are called and timers run again.
@@ -1725,6 +1730,16 @@ func (c *clusterServiceClient) SetReplicas(ctx context.Context, in *SetReplicasR
 	return out, nil
 }
 
+func (c *clusterServiceClient) GrowCluster(ctx context.Context, in *GrowClusterRequest, opts ...grpc.CallOption) (*GrowClusterResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GrowClusterResponse)
+	err := c.cc.Invoke(ctx, ClusterService_GrowCluster_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *clusterServiceClient) TransferShard(ctx context.Context, in *TransferShardRequest, opts ...grpc.CallOption) (*Cluster, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(Cluster)
@@ -1785,6 +1800,10 @@ type ClusterServiceServer interface {
 	// Set the number of voters per shard, for current and future nodes. Returns immediately; voters
 	// are added and removed one at a time.
 	SetReplicas(context.Context, *SetReplicasRequest) (*Cluster, error)
+	// Split the only shard of a running cluster into several. A cluster grows once, and that cannot be
+	// undone. Returns when the growth is committed; every node then restarts itself. Repeat the
+	// request until the state is "grown". A failed check gives CANNOT_GROW, and changes nothing.
+	GrowCluster(context.Context, *GrowClusterRequest) (*GrowClusterResponse, error)
 	// Transfer the leadership of a shard to another voter.
 	TransferShard(context.Context, *TransferShardRequest) (*Cluster, error)
 	// Release a cluster that was restored with --hold: services are called and timers run again.
@@ -1822,6 +1841,9 @@ func (UnimplementedClusterServiceServer) RemoveNode(context.Context, *RemoveNode
 }
 func (UnimplementedClusterServiceServer) SetReplicas(context.Context, *SetReplicasRequest) (*Cluster, error) {
 	return nil, status.Error(codes.Unimplemented, "method SetReplicas not implemented")
+}
+func (UnimplementedClusterServiceServer) GrowCluster(context.Context, *GrowClusterRequest) (*GrowClusterResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GrowCluster not implemented")
 }
 func (UnimplementedClusterServiceServer) TransferShard(context.Context, *TransferShardRequest) (*Cluster, error) {
 	return nil, status.Error(codes.Unimplemented, "method TransferShard not implemented")
@@ -1946,6 +1968,24 @@ func _ClusterService_SetReplicas_Handler(srv interface{}, ctx context.Context, d
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ClusterService_GrowCluster_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GrowClusterRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServiceServer).GrowCluster(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ClusterService_GrowCluster_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServiceServer).GrowCluster(ctx, req.(*GrowClusterRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _ClusterService_TransferShard_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(TransferShardRequest)
 	if err := dec(in); err != nil {
@@ -2044,6 +2084,10 @@ var ClusterService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "SetReplicas",
 			Handler:    _ClusterService_SetReplicas_Handler,
+		},
+		{
+			MethodName: "GrowCluster",
+			Handler:    _ClusterService_GrowCluster_Handler,
 		},
 		{
 			MethodName: "TransferShard",

@@ -97,6 +97,7 @@ const (
 	ReasonMemberTooOld           Reason = "MEMBER_TOO_OLD"           // the node's version cannot read the log's records
 	ReasonTooManyMembers         Reason = "TOO_MANY_MEMBERS"         // the cluster has reached its member limit
 	ReasonInvalidPlacement       Reason = "INVALID_PLACEMENT"        // no such shard, or a wrong number of voters
+	ReasonCannotGrow             Reason = "CANNOT_GROW"              // a check before the cluster's growth has failed
 )
 
 // Reasons for aborting a transaction, other than those that can also reject a request.

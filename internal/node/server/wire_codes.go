@@ -100,6 +100,7 @@ var wireCodes = map[reason.Code]wireCode{
 	reason.MemberTooOld:           {codes.FailedPrecondition, 409},
 	reason.TooManyMembers:         {codes.FailedPrecondition, 409},
 	reason.InvalidPlacement:       {codes.InvalidArgument, 400},
+	reason.CannotGrow:             {codes.FailedPrecondition, 409},
 
 	reason.VotedNo:              abortReason,
 	reason.Timeout:              abortReason,

@@ -90,6 +90,7 @@ const (
 	MemberTooOld           Code = "MEMBER_TOO_OLD"           // the node's version cannot read the log's records
 	TooManyMembers         Code = "TOO_MANY_MEMBERS"         // the cluster has reached its member limit
 	InvalidPlacement       Code = "INVALID_PLACEMENT"        // no such shard, or a wrong number of voters
+	CannotGrow             Code = "CANNOT_GROW"              // a check before the cluster's growth has failed
 )
 
 // Reasons for aborting a transaction, other than those that can also reject a request.

@@ -500,6 +500,11 @@ rejections:
       grpc: INVALID_ARGUMENT
       summary: no such shard, or a wrong number of voters
       doc: The shard does not exist, or the voters are not 1 to 7 distinct nodes.
+    - code: CANNOT_GROW
+      http: 409
+      grpc: FAILED_PRECONDITION
+      summary: a check before the cluster's growth has failed
+      doc: A check before a [growth](../guides/cluster.md#shards) failed, and nothing has changed. The details have the `cause`, and the `node` if one is at fault.
 
 aborts:
   - code: VOTED_NO

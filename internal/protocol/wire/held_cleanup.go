@@ -6,6 +6,8 @@ import "time"
 // zero if there is none, or if the service gets no new records.
 type HeldCleanup struct {
 	Transaction string `json:"Transaction"`
+	// Shard is used if Transaction is empty. It is the shard of a grown cluster whose watermark lags.
+	Shard uint32 `json:"Shard,omitzero"`
 	// WaitsAt names the service at which the transaction has unfinished work. It is empty if the transaction is still
 	// open, and so may call any service.
 	WaitsAt string `json:"WaitsAt"`
@@ -20,7 +22,7 @@ type HeldCleanup struct {
 // Add merges another hold on the same service. The result names the transaction that is furthest behind.
 func (h *HeldCleanup) Add(o HeldCleanup) {
 	if o.Lag > h.Lag {
-		h.Transaction, h.WaitsAt, h.Lag = o.Transaction, o.WaitsAt, o.Lag
+		h.Transaction, h.Shard, h.WaitsAt, h.Lag = o.Transaction, o.Shard, o.WaitsAt, o.Lag
 	}
 	h.Records += o.Records
 	h.RecordsPerDay += o.RecordsPerDay

@@ -19,6 +19,7 @@ import (
 
 // goDiffers are the deliberate differences from any release, with their reasons.
 var goDiffers = map[string]string{
+	"assentv1.ClusterServiceClient.GrowCluster: added":           newRPC,
 	"assentv1.ClusterServiceClient.ListAuditEntries: added":      newRPC,
 	"assentv1.ClusterServiceClient.ListFindings: added":          newRPC,
 	"assentv1.ClusterServiceClient.ReleaseCluster: added":        newRPC,
