@@ -69,24 +69,16 @@ func TestArchitecturePageNamesFolders(t *testing.T) {
 }
 
 func TestGoModHasNoReplacesOrUndocumentedDependencies(t *testing.T) {
-	read := func(dir string) []byte {
-		mod, err := exec.Command("go", "-C", filepath.Join(*root, dir), "mod", "edit", "-json").Output()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return mod
+	mod, err := exec.Command("go", "-C", *root, "mod", "edit", "-json").Output()
+	if err != nil {
+		t.Fatal(err)
 	}
-	mod := read(".")
 	report(t, Replaces(mod))
 	page, err := os.ReadFile(filepath.Join(*root, "docs", "internals", "dependencies.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	product, deploy, _ := strings.Cut(string(page), "\n## In `deploy/`")
-	deploy, gorm, _ := strings.Cut(deploy, "\n## In `examples/gorm/`")
-	report(t, Dependencies(read("examples/gorm"), []byte(gorm)))
-	report(t, Dependencies(mod, []byte(product)))
-	report(t, Dependencies(read("deploy"), []byte(deploy)))
+	report(t, Dependencies(mod, page))
 }
 
 // The pure ring is checked with types, to know what is a map or a channel.
