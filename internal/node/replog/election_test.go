@@ -59,19 +59,30 @@ func (c *slowCluster) replicate() {
 	c.awaitLeader(c.old)
 }
 
+// kill slows all disks down, cuts the leader off, and lets the first follower campaign.
+func (c *slowCluster) kill(delay time.Duration) {
+	c.delaySyncs(delay, c.nodes...)
+	c.replicate()
+	c.wires.isolate(c.old.id, true)
+	if !c.campaign(c.first, c.old, c.second) {
+		c.t.Fatal("no early election")
+	}
+}
+
 func TestSlowDisksElectALeader(t *testing.T) {
 	for _, scenario := range []struct {
 		name     string
 		maxTerms uint64 // 0 if the number of elections depends on chance
 		depose   func(*slowCluster, time.Duration)
 	}{
-		{"kill", 1, func(c *slowCluster, delay time.Duration) {
-			c.delaySyncs(delay, c.nodes...)
-			c.replicate()
-			c.wires.isolate(c.old.id, true)
-			if !c.campaign(c.first, c.old, c.second) {
-				c.t.Fatal("no early election")
-			}
+		{"kill", 1, (*slowCluster).kill},
+		{"kill, with a late message", 1, func(c *slowCluster, delay time.Duration) {
+			c.kill(delay)
+			candidate, sender := c.first.log.groups[0], c.second.log.groups[0].transport
+			testkit.Await(c.t, "the candidate writes its term", func() bool { return candidate.store.writing.Load() != 0 })
+			// The message waits for the write, and may time out. The other voter's pre-vote arrives behind it.
+			late := &raft.RequestVoteRequest{RPCHeader: sender.header()}
+			_ = sender.RequestVote(raft.ServerID(c.first.id), raft.ServerAddress(c.first.id), late, &raft.RequestVoteResponse{})
 		}},
 		{"drain", 1, func(c *slowCluster, delay time.Duration) {
 			c.delaySyncs(delay, c.nodes...)
