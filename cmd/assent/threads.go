@@ -25,5 +25,7 @@ func addSyncThread() {
 	chosen := runtime.GOMAXPROCS(0)
 	if want := threadsFor(chosen, runtime.NumCPU()); want != chosen && os.Getenv("GOMAXPROCS") == "" {
 		runtime.GOMAXPROCS(want)
+		// With more slack, the runtime notices a blocked thread later. The extra thread makes up for that.
+		raiseTimerSlack()
 	}
 }
