@@ -351,14 +351,15 @@ func (b *run) transactions(ctx context.Context, duration time.Duration) (sample,
 	})
 }
 
-// transfer submits a transaction through the Go client, which chooses its home shard. It has one operation, with
-// a key of its own, at each of Config.Branches random services.
+// transfer submits a transaction through the Go client. Its idempotency key determines its home shard. It has one
+// operation, with a lock of its own, at each of Config.Branches random services.
 func (b *run) transfer(ctx context.Context, c *client) error {
-	payload, locks := strings.Repeat("x", b.cfg.Payload), []assent.Lock{{Key: "k/" + c.next()}}
+	key := c.next()
+	payload, locks := strings.Repeat("x", b.cfg.Payload), []assent.Lock{{Key: "k/" + key}}
 	operations := make([]assent.Operation, b.cfg.Branches)
 	for i, s := range mathrand.Perm(b.cfg.Spread)[:len(operations)] {
 		operations[i] = assent.Operation{Service: service(s), Payload: payload, Locks: locks}
 	}
-	_, err := b.client.Submit(ctx, assent.Submission{Operations: operations})
+	_, err := b.client.Submit(ctx, assent.Submission{IdempotencyKey: &key, Operations: operations})
 	return err
 }
