@@ -104,3 +104,41 @@ func TestGeneratorDrawsEveryKindOfRecord(t *testing.T) {
 		}
 	}
 }
+
+// Any state splits into seeds that have all its transactions unchanged, including sagas, hazards and messages.
+func TestAnyStateSplitsWithoutLoss(t *testing.T) {
+	used := map[string]bool{}
+	for seed := range uint64(100) {
+		dice := sim.NewDice(seed, 0)
+		g := records.NewGenerator(0, 1, sim.Pick(dice, 0, 20, 90), dice.IntN)
+		for entry := g.Lead(txn.Level); g.State.Applied() < 200; entry = g.Next() {
+			if g.State.Applied() == 199 && dice.Chance(30) { // defers the transactions with recent ids
+				entry = txn.AppendForget(entry, txn.Forget{Count: txn.ForgetStep})
+			}
+			if err := g.State.Apply(g.State.Applied()+1, g.Term, entry, new([]txn.Effect)); err != nil {
+				t.Fatalf("seed %d: %v", seed, err)
+			}
+			if g.State.Applied() == 190 && dice.Chance(30) {
+				g.State = restored(t, g.State)
+			}
+		}
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { txn.CheckSplit(t, g.State, dice.GrownShards(), used) })
+	}
+	for name, wasUsed := range used {
+		if !wasUsed {
+			t.Errorf("no state had anything in %s", name)
+		}
+	}
+}
+
+func restored(t *testing.T, s *txn.State) *txn.State {
+	cluster, incarnation := s.Cluster()
+	snapshots, err := txn.RestoreSnapshots(txn.RestoreOptions{Cluster: cluster, Incarnation: incarnation + 1}, sim.Snapshot(s))
+	if err == nil {
+		s, err = sim.Load(snapshots[0])
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}

@@ -31,6 +31,7 @@ type Capture struct {
 	// layout sorts them later, outside the shard's event loop.
 	outbox []*Txn
 	level  uint32
+	shard  uint32
 }
 
 // Capture returns a frozen view of the state, which later calls of Apply do not change.
@@ -40,6 +41,7 @@ func (s *State) Capture() *Capture {
 		done:     slices.Clone(s.done.items[s.done.head:]),
 		deferred: [2]byID{slices.Clone(s.deferred[0]), slices.Clone(s.deferred[1])},
 		level:    s.level,
+		shard:    s.shard,
 	}
 	c.head = s.appendHead(make([]byte, 0, 4096+256*s.live), &c.shared)
 	if s.level >= LevelActions {
@@ -50,6 +52,30 @@ func (s *State) Capture() *Capture {
 		c.hazards = append(c.hazards, s.txns[id])
 	}
 	return c
+}
+
+// State returns the state that loading the snapshot would give. It is much quicker, because it shares the ended
+// transactions with the Capture. The Capture must have been taken between two entries.
+func (c *Capture) State() (*State, error) {
+	withoutEnded := &Capture{head: c.head, shared: c.shared, level: c.level}
+	s, err := decodeSnapshot(c.shard, anyShards, withoutEnded.source())
+	if err != nil {
+		return nil, err
+	}
+	for _, t := range c.hazards {
+		s.hazards = append(s.hazards, t.ID)
+	}
+	s.done.items, s.sagas.items = slices.Clone(c.done), slices.Clone(c.sagas)
+	s.deferred = [2]byID{slices.Clone(c.deferred[0]), slices.Clone(c.deferred[1])}
+	var r reader
+	for _, t := range slices.Concat(c.hazards, c.done, c.deferred[0], c.deferred[1], c.sagas, c.outbox) {
+		s.indexEnded(t, &r)
+		s.memory.add(t, 1)
+	}
+	if r.err != nil {
+		return nil, r.err
+	}
+	return s.finishLoading()
 }
 
 // sharedPayloads lists the payloads that were left out of an encoding, in order.
@@ -140,6 +166,17 @@ func (c *Capture) Write(put func([]byte) error) error {
 		}
 	}
 	return nil
+}
+
+// source returns a Source that encodes the snapshot as it is read.
+func (c *Capture) source() Source {
+	l := c.layout()
+	var p position
+	var chunk []byte
+	return func() ([]byte, error) {
+		chunk = l.chunk(chunk, &p)
+		return chunk, nil
+	}
 }
 
 // An IndexedCapture gives random access to a snapshot's bytes without storing them: each requested range is encoded

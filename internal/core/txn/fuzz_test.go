@@ -106,11 +106,12 @@ func FuzzApply(f *testing.F) {
 		f.Add(entryOf(c)[HeaderBytes:])
 	}
 	f.Add(bytes.Join(oneOfEach(), nil))
-	for _, c := range slices.Concat(newerOfEach(), spreadOfEach(), actionsOfEach(), ownedOfEach(), level8OfEach(), level9OfEach(), level10OfEach(), level11OfEach(), level12OfEach(), level13OfEach(), level14OfEach(), level15OfEach(), orderLaterOfEach(), rateOfEach(), schemaOfEach()) {
+	for _, c := range slices.Concat(newerOfEach(), spreadOfEach(), actionsOfEach(), ownedOfEach(), level8OfEach(), level9OfEach(), level10OfEach(), level11OfEach(), level12OfEach(), level13OfEach(), level14OfEach(), level15OfEach(), orderLaterOfEach(), rateOfEach(), schemaOfEach(), level17OfEach()) {
 		f.Add(entryOf(c)[HeaderBytes:])
 	}
 	f.Add(bytes.Join(newerOfEach(), nil))
 	f.Add(bytes.Join(level12OfEach(), nil))
+	f.Add(bytes.Join(level17OfEach(), nil))
 	check := func(t *testing.T, s *State, commands []byte) {
 		var effects []Effect
 		err := s.Apply(s.Applied()+1, 1, entryOf(commands), &effects)
@@ -126,7 +127,7 @@ func FuzzApply(f *testing.F) {
 		if err := s.Check(); err != nil {
 			t.Fatal(err)
 		}
-		restored, err := Restore(0, 1, snapshotOf(s))
+		restored, err := Restore(0, s.Shards(), snapshotOf(s))
 		if err != nil || restored.Hash() != s.Hash() {
 			t.Fatalf("restored state differs: %v", err)
 		}
@@ -148,6 +149,7 @@ func FuzzDescribe(f *testing.F) {
 	f.Add(entryOf(level10OfEach()...))
 	f.Add(entryOf(level11OfEach()...))
 	f.Add(entryOf(level12OfEach()...))
+	f.Add(entryOf(level17OfEach()...))
 	f.Fuzz(func(t *testing.T, entry []byte) {
 		if _, err := Describe(entry); err != nil && !errors.Is(err, ErrFormat) {
 			t.Fatal(err)
@@ -356,7 +358,7 @@ func TestRestoreRejectsStrayLocks(t *testing.T) {
 
 // An entry truncated inside a command halts the replica.
 func TestTruncatedEntriesHalt(t *testing.T) {
-	for i, c := range slices.Concat(oneOfEach(), newerOfEach(), spreadOfEach(), actionsOfEach(), ownedOfEach(), level8OfEach(), level9OfEach(), level10OfEach(), level11OfEach(), level12OfEach(), level13OfEach(), level14OfEach(), level15OfEach(), orderLaterOfEach(), rateOfEach(), schemaOfEach()) {
+	for i, c := range slices.Concat(oneOfEach(), newerOfEach(), spreadOfEach(), actionsOfEach(), ownedOfEach(), level8OfEach(), level9OfEach(), level10OfEach(), level11OfEach(), level12OfEach(), level13OfEach(), level14OfEach(), level15OfEach(), orderLaterOfEach(), rateOfEach(), schemaOfEach(), level17OfEach()) {
 		for n := 1; n < len(c); n++ {
 			s := New(0, 3)
 			s.level = Level

@@ -31,6 +31,9 @@ func (s *State) String() string {
 	if s.paused {
 		b.WriteString("paused\n")
 	}
+	if s.grown {
+		fmt.Fprintf(&b, "grown at entry %d of term %d, inherited=%d\n", s.cut.Index, s.cut.Term, s.cut.Inherited)
+	}
 	s.printMembers(&b)
 	s.printTrail(&b)
 	for _, id := range s.LiveIDs() {

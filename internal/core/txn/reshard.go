@@ -21,7 +21,8 @@ import (
 //
 // A participant keeps one watermark for each pair of shard number and shard count, so it has no watermark for the new
 // shards yet. The first watermark (forgotten_below) that a new shard sends also covers ids that belonged to other
-// shards. That is safe, because all those ids have ended or expired.
+// shards. That is safe, because all those ids have ended or expired. For the same reason, a grown cluster stops
+// presenting itself as one shard (State.Grown).
 //
 // Shards other than 0 start with an empty State.serviceEntries. They need its old entries only to detect stale copies of the
 // registry, and no node of the restored cluster has a stale copy.

@@ -139,6 +139,7 @@ func (s *State) startIncarnation(c RestoreOptions, extents Extents, used UsedVer
 	}
 	s.keepExtents(extents)
 	s.incarnation = c.Incarnation
+	s.cut = Cut{} // the new log may use the old terms again, and the history is not restored
 	s.restartVersions(used)
 	if s.shard == 0 {
 		s.lastGeneration += lostGenerations

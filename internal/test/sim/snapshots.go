@@ -8,8 +8,11 @@ import (
 )
 
 // Snapshot returns the bytes of a state's snapshot.
-func Snapshot(s *txn.State) (snapshot []byte) {
-	_ = s.Capture().Write(func(b []byte) error { // Write fails only if the callback does
+func Snapshot(s *txn.State) []byte { return Encode(s.Capture()) }
+
+// Encode returns the bytes of a captured snapshot.
+func Encode(c *txn.Capture) (snapshot []byte) {
+	_ = c.Write(func(b []byte) error { // Write fails only if the callback does
 		snapshot = append(snapshot, b...)
 		return nil
 	})

@@ -46,6 +46,14 @@ func NewGenerator(shard, shards uint32, contentionPct int, intN func(n int) int)
 	}
 }
 
+// continuedIn returns a generator that continues the log in one shard of the grown cluster, whose first state is given.
+func (g *Generator) continuedIn(shard uint32, seed *txn.State) *Generator {
+	next := *g
+	next.State, next.shard, next.shards, next.hashes = seed, shard, seed.Shards(), nil
+	next.ids = slices.DeleteFunc(slices.Clone(g.ids), func(id txnid.ID) bool { return id.Shard(next.shards) != shard })
+	return &next
+}
+
 // Lead returns the first entry of a new term, which also raises the log to the level.
 func (g *Generator) Lead(level uint32) []byte {
 	g.Term++
@@ -148,6 +156,9 @@ func rarely[T any](g *Generator, value T) (zero T) {
 func (g *Generator) newID(atMs uint64) txnid.ID {
 	n := len(g.ids)
 	id := txnid.New(atMs, [10]byte{8: byte(n >> 8), 9: byte(n)}).WithHome(g.shard, g.shards)
+	if g.shards == 1 { // spread the ids over the homes that a growth would give them
+		id = id.WithHome(uint32(n%txn.MaxGrownShards), txn.MaxGrownShards)
+	}
 	g.ids = append(g.ids, id)
 	return id
 }

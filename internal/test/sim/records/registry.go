@@ -62,7 +62,8 @@ func (g *Generator) membership() []byte {
 	case what == 2:
 		return txn.AppendAudit(nil, &txn.Audit{Action: txn.AuditTransfer, Subject: "shard", Detail: member()})
 	case what == 3 || g.shard > 0:
-		return pick(g, g.boot(), lead(), txn.AppendLevel(nil, g.State.Level()), txn.AppendEndPause(nil))
+		rejectedGrow := txn.AppendGrow(nil, txn.Grow{Shards: 2}) // world.grow writes the GROW that takes effect
+		return pick(g, g.boot(), lead(), txn.AppendLevel(nil, g.State.Level()), txn.AppendEndPause(nil), rejectedGrow)
 	case what == 4:
 		return txn.AppendRemoveMember(nil, member())
 	case what == 5:

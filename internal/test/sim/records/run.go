@@ -27,6 +27,7 @@ var (
 type world struct {
 	sim.World
 	level uint32
+	grows bool // the logs start as one
 	logs  [shards]*Generator
 	// apply applies an entry to a log's state, and checks what the test is about.
 	apply func(g *Generator, index uint64, entry []byte, effects *[]txn.Effect) error
@@ -34,7 +35,7 @@ type world struct {
 
 // Run runs one seed at the newest level, with twins.
 func Run(seed uint64, lines *sim.Lines) sim.Result {
-	w := &world{World: sim.NewWorld(seed, 0, lines), level: txn.Level}
+	w := &world{World: sim.NewWorld(seed, 0, lines), level: txn.Level, grows: sim.Grows(seed)}
 	var twins [shards]sim.Twins
 	w.apply = func(g *Generator, index uint64, entry []byte, effects *[]txn.Effect) error {
 		return twins[g.shard].Apply(g.State, index, g.Term, entry, effects)
@@ -47,15 +48,27 @@ func (w *world) run() {
 	for i := range w.logs {
 		w.logs[i] = NewGenerator(uint32(i), shards, contentionPct, w.IntN)
 	}
-	w.phase()
+	if w.grows {
+		w.grow(NewGenerator(0, 1, contentionPct, w.IntN))
+	}
+	w.phase(w.logs[:]...)
 	if w.Chance(50) {
 		w.restore()
 	}
-	w.phase()
+	w.phase(w.logs[:]...)
 }
 
-func (w *world) phase() {
-	for _, g := range w.logs {
+// grow fills the log of a single shard, and replaces the logs with the result of its growth.
+func (w *world) grow(g *Generator) {
+	w.phase(g)
+	w.commit(g, g.entry(txn.AppendGrow(nil, sim.GrowTo(g.State, shards, "n1"))))
+	seeds := g.State.TakeSeeds()
+	w.logs = [shards]*Generator{g.continuedIn(0, g.State), g.continuedIn(1, w.LoadSeed(seeds, 1))}
+	w.Hit(sim.Grew)
+}
+
+func (w *world) phase(logs ...*Generator) {
+	for _, g := range logs {
 		w.commit(g, g.Lead(w.level))
 		for range entriesPerPhase {
 			w.commit(g, g.Next())

@@ -144,7 +144,11 @@ func (g *Generator) abort(id txnid.ID) []byte {
 func (g *Generator) ending() []byte {
 	switch t := g.anyTxn(); {
 	case g.chance(20):
-		return txn.AppendForget(nil, txn.Forget{Count: g.uint32N(4), EndedBeforeMs: pick(g, 0, 0, g.NowMs-5_000), Sagas: rarely[uint32](g, 1)})
+		c := txn.Forget{Count: g.uint32N(4), EndedBeforeMs: pick(g, 0, 0, g.NowMs-5_000), Sagas: rarely[uint32](g, 1)}
+		if g.State.Grown() {
+			c.WatermarkMs = pick(g, 0, g.NowMs-15_000, g.NowMs, g.NowMs+120_000)
+		}
+		return txn.AppendForget(nil, c)
 	case g.chance(15):
 		resolve := pick(g, txn.AppendResolve(nil, t.ID, "note"), txn.AppendResolveMessages(nil, t.ID, "note", g.chance(50)))
 		return g.audited(txn.AuditResolve, t.ID.String(), resolve)
