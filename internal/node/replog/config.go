@@ -30,6 +30,8 @@ type Config struct {
 	// Join makes a new directory wait to be added to the existing cluster ClusterID, instead of
 	// bootstrapping a new one.
 	Join bool
+	// Grown means that the cluster has grown from one shard. Only a new directory records this value.
+	Grown bool
 	// Incarnation is the cluster's incarnation, a counter that each restore from a backup raises. Only a new directory
 	// records this value. 0 means 1.
 	Incarnation uint64
@@ -40,7 +42,7 @@ type Config struct {
 	AcceptOld     bool
 	skipWitnesses bool // for tests: participate before other members have checked for a reverted directory
 	// Machines are the state machines, one per shard. Their number, 1 to 1,024, is fixed when the
-	// directory is created.
+	// directory is created, unless it grows (see grow.go).
 	Machines []Machine
 	// Logger receives warnings and errors from this package, the Raft library and the database.
 	// nil means slog.Default().

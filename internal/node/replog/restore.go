@@ -1,6 +1,7 @@
 package replog
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -16,6 +17,7 @@ type RestoreConfig struct {
 	Cluster     string // id of the cluster that was backed up; 32 hexadecimal digits
 	Incarnation uint64 // must exceed every earlier incarnation of this cluster
 	Shards      uint32
+	Grown       bool // the cluster has grown from one shard to Shards
 	// Authenticated is true if the cluster required authentication. The flag is stored in the new directory's identity.
 	Authenticated bool
 	// Term must exceed the term of every earlier leader, including those elected after the backup was taken,
@@ -71,8 +73,11 @@ func Restore(dir, node string, r RestoreConfig) (Identity, error) {
 		return Identity{}, fmt.Errorf("restore: %w", err)
 	}
 	l.id = identity{
-		Format: dirFormat, Cluster: r.Cluster, Incarnation: r.Incarnation, Node: node, Member: node + "@" + randomHex(4),
+		Format: baseFormat, Cluster: r.Cluster, Incarnation: r.Incarnation, Node: node, Member: node + "@" + randomHex(4),
 		Shards: r.Shards, Nonce: randomHex(nonceBytes), Authenticated: r.Authenticated,
+	}
+	if r.Grown {
+		l.id = *l.id.grown(r.Shards, r.Shards)
 	}
 	err := l.restore(&r)
 	if err != nil {
@@ -132,9 +137,7 @@ func (l *Log) restoreGroups(r *RestoreConfig) ([]floorPosition, error) {
 	if err := syncDir(l.disk, l.cfg.Dir); err != nil {
 		return nil, err
 	}
-	alone := raft.Configuration{Servers: []raft.Server{
-		{Suffrage: raft.Voter, ID: raft.ServerID(l.id.member()), Address: raft.ServerAddress(l.id.member())},
-	}}
+	alone := votersOnly([]string{l.id.member()})
 	floor := make([]floorPosition, r.Shards)
 	for shard := range r.Shards {
 		index, contents, err := r.Snapshot(shard)
@@ -142,31 +145,40 @@ func (l *Log) restoreGroups(r *RestoreConfig) ([]floorPosition, error) {
 			return nil, err
 		}
 		floor[shard] = floorPosition{last: max(index, 1), term: r.Term}
-		snaps, err := openSnapStore(l.disk, snapshots, shard, l.cfg.RetainSnapshots, l.cfg.Logger)
+		snaps, err := l.openSnapshots(shard)
 		if err != nil {
 			return nil, err
 		}
-		snaps.logEnd = func() uint64 { return 0 } // the log is empty
-		sink, err := snaps.Create(1, floor[shard].last, r.Term, alone, floor[shard].last, nil)
-		if err != nil {
+		meta := raft.SnapshotMeta{Index: floor[shard].last, Term: r.Term, Configuration: alone, ConfigurationIndex: floor[shard].last}
+		if err := snaps.put(&meta, contents); err != nil {
 			return nil, err
 		}
-		err = contents(func(chunk []byte) error {
-			_, err := sink.Write(chunk)
-			return err
-		})
-		if err != nil {
-			return nil, errors.Join(err, sink.Cancel())
-		}
-		if err := sink.Close(); err != nil {
-			return nil, err
-		}
-		s := &store{database: l.db, shard: shard, stable: map[string][]byte{}}
-		if err := s.SetUint64(keyTerm, r.Term); err != nil {
+		if err := l.storeFirstTerm(shard, r.Term); err != nil {
 			return nil, err
 		}
 	}
 	return floor, nil
+}
+
+func votersOnly(members []string) (c raft.Configuration) {
+	for _, m := range members {
+		c.Servers = append(c.Servers, raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(m), Address: raft.ServerAddress(m)})
+	}
+	return c
+}
+
+// openSnapshots returns the snapshots of a group that has never run.
+func (l *Log) openSnapshots(shard uint32) (*snapStore, error) {
+	snaps, err := openSnapStore(l.disk, l.disk.PathJoin(l.cfg.Dir, snapshotsDir), shard, l.cfg.RetainSnapshots, l.cfg.Logger)
+	if err == nil {
+		snaps.logEnd = func() uint64 { return 0 } // the log is empty
+	}
+	return snaps, err
+}
+
+// storeFirstTerm durably sets the term of a group that has never run.
+func (l *Log) storeFirstTerm(shard uint32, term uint64) error {
+	return l.db.put(stableKey(shard, keyTerm), binary.BigEndian.AppendUint64(nil, term))
 }
 
 // removeUnfinished removes the files of a failed restore.

@@ -117,6 +117,22 @@ func (s *snapStore) Create(version raft.SnapshotVersion, index, term uint64, con
 	return k, nil
 }
 
+// put durably stores a snapshot that does not come from the Raft library.
+func (s *snapStore) put(meta *raft.SnapshotMeta, contents Contents) error {
+	sink, err := s.Create(1, meta.Index, meta.Term, meta.Configuration, meta.ConfigurationIndex, nil)
+	if err != nil {
+		return err
+	}
+	err = contents(func(chunk []byte) error {
+		_, err := sink.Write(chunk)
+		return err
+	})
+	if err != nil {
+		return errors.Join(err, sink.Cancel())
+	}
+	return sink.Close()
+}
+
 // List returns only the newest snapshot. Otherwise the Raft library could fall back to an older snapshot at startup,
 // although the entries that follow the older snapshot have been truncated.
 func (s *snapStore) List() ([]*raft.SnapshotMeta, error) {

@@ -66,7 +66,7 @@ func (s *Stopped) open() error {
 	if s.id.Shards == 0 {
 		return rejectDir(s.dir, ErrForeignDirectory, "leave it out", "its node never joined a cluster")
 	}
-	if s.floor, err = readFloor(fs, s.dir, int(s.id.Shards)); err != nil {
+	if s.floor, err = readFloor(fs, s.dir, &s.id); err != nil {
 		return err
 	}
 	if s.floor == nil {
@@ -146,12 +146,16 @@ type StoredGroup struct {
 	terms    []uint64          // the Raft term of each entry after the snapshot, including non-commands
 }
 
-// Group reads and verifies the log of a shard.
+// Group reads and verifies the log of a shard. If the node has yet to store that shard of a grown cluster, the log is empty.
 func (s *Stopped) Group(shard uint32) (*StoredGroup, error) {
 	snaps := &snapStore{disk: vfs.Default, dir: vfs.Default.PathJoin(s.dir, snapshotsDir, strconv.Itoa(int(shard)))}
 	g := &StoredGroup{dir: s.dir, snaps: snaps}
 	err := g.read(s.db, binary.BigEndian.AppendUint32(nil, shard))
-	if lowest := s.floor[shard]; err == nil && (g.LastIndex < lowest.last || g.Term < lowest.term) {
+	var lowest floorPosition
+	if int(shard) < len(s.floor) {
+		lowest = s.floor[shard]
+	}
+	if err == nil && (g.LastIndex < lowest.last || g.Term < lowest.term) {
 		err = fmt.Errorf("the log ends at entry %d, term %d, but was once durable up to entry %d, term %d",
 			g.LastIndex, g.Term, lowest.last, lowest.term)
 	}

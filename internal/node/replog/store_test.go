@@ -121,7 +121,7 @@ func TestLogStoreAppendsAndDeletesWithoutGaps(t *testing.T) {
 		t.Fatal(err)
 	}
 	bounds(5, 14)
-	if floor, err := readFloor(s.log.disk, s.log.cfg.Dir, 1); err != nil || floor[0].last != 14 {
+	if floor, err := readFloor(s.log.disk, s.log.cfg.Dir, &s.log.id); err != nil || floor[0].last != 14 {
 		t.Errorf("floor = %+v, %v; it must be lowered before entries are deleted", floor, err)
 	}
 	if err := s.StoreLogs(entries(15, 16)); err != nil {
