@@ -389,7 +389,7 @@ func (c *restoreCmd) Run(std *streams) error {
 	}
 	id, err := replog.Restore(c.Data, c.Node, replog.RestoreConfig{
 		Cluster: head.Cluster, Incarnation: incarnation, Shards: count, Term: (incarnation - 1) * termsPerIncarnation,
-		Authenticated: head.Authenticated,
+		Authenticated: head.Authenticated, Grown: states[0].Grown(),
 		Snapshot: func(shard uint32) (uint64, replog.Contents, error) {
 			return states[shard].Applied(), states[shard].Capture().Write, nil
 		},

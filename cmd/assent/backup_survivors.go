@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -71,7 +72,7 @@ func (c *backupCmd) salvage(ctx context.Context, to, warnings io.Writer, dirs []
 	}
 	id := survivors[0].Identity()
 	head := backup.Header{
-		Cluster: id.Cluster, Incarnation: id.Incarnation, Shards: id.Shards, Version: version(), Config: absolutePath(c.Config),
+		Cluster: id.Cluster, Incarnation: id.Incarnation, Shards: uint32(len(shards)), Version: version(), Config: absolutePath(c.Config),
 		Authenticated: settings.Identities != "" || slices.ContainsFunc(survivors, func(s survivor) bool { return s.Identity().Authenticated }),
 	}
 	return writeSalvaged(to, head, shards)
@@ -128,7 +129,7 @@ func checkSurvivors(survivors []survivor) error {
 		case id.Incarnation != first.Incarnation:
 			return fmt.Errorf("%s belongs to incarnation %d, but %s to incarnation %d: specify only those of the latest",
 				s.dir, id.Incarnation, survivors[0].dir, first.Incarnation)
-		case id.Shards != first.Shards:
+		case foundedWith(id) != foundedWith(first):
 			return fmt.Errorf("%s has %d shards, but %s has %d: specify directories of one restore",
 				s.dir, id.Shards, survivors[0].dir, first.Shards)
 		case twin >= 0:
@@ -180,17 +181,26 @@ type salvagedShard struct {
 
 // salvageShards returns every shard, or an error that names those that the survivors lack.
 func (c *backupCmd) salvageShards(ctx context.Context, survivors []survivor) ([]salvagedShard, error) {
-	shards := make([]salvagedShard, survivors[0].Identity().Shards)
-	var missing, former []string
-	for i := range shards {
+	first, err := salvageFirstShard(survivors)
+	if err != nil {
+		return nil, err
+	}
+	shards := []salvagedShard{first}
+	for i := uint32(1); i < first.State.Shards(); i++ {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		s, err := salvageShard(survivors, uint32(i))
+		s, err := salvageShard(survivors, i, 0)
 		if err != nil {
 			return nil, err
 		}
-		shards[i] = s
+		shards = append(shards, s)
+	}
+	if err := cmp.Or(ctx.Err(), seedMissingShards(shards, survivors)); err != nil {
+		return nil, err
+	}
+	var missing, former []string
+	for i, s := range shards {
 		// A node keeps the log of a shard that was moved away, and is not always told of the move.
 		if voters := shards[0].Placement[uint32(i)]; i > 0 && voters != nil {
 			s.members = slices.DeleteFunc(s.members, func(m string) bool { return !slices.Contains(voters, m) })
@@ -220,7 +230,8 @@ func (c *backupCmd) salvageShards(ctx context.Context, survivors []survivor) ([]
 }
 
 // salvageShard reads a shard from the replica that Raft would elect. Among equal logs it takes the first that has not diverged.
-func salvageShard(survivors []survivor, shard uint32) (salvagedShard, error) {
+// The caller knows that the entries up to proven are committed.
+func salvageShard(survivors []survivor, shard uint32, proven uint64) (salvagedShard, error) {
 	var healthy, diverged []survivor
 	for _, node := range survivors {
 		if node.hasDiverged(shard) {
@@ -255,33 +266,47 @@ func salvageShard(survivors []survivor, shard uint32) (salvagedShard, error) {
 				shard, s.from.dir, survivors[i].dir, index)
 		}
 	}
+	var err error
+	s.Shard, err = s.from.split(log, shard, max(committed, proven))
+	return s, err
+}
+
+// split divides the survivor's log of a shard into the committed state and the tail.
+func (s survivor) split(log *replog.StoredGroup, shard uint32, committed uint64) (salvage.Shard, error) {
 	entries := make([]txn.LogEntry, len(log.Entries))
 	for i, e := range log.Entries {
 		entries[i] = txn.LogEntry{Index: e.Index, Term: e.Term, Data: e.Data}
 	}
-	var err error
-	snapshot := func() (*txn.State, error) { return storedState(log, shard, s.from.Identity().Shards) }
-	if s.Shard, err = salvage.Split(snapshot, entries, committed); err != nil {
-		return s, fmt.Errorf("%s: shard %d: %w", s.from.dir, shard, err)
+	result, err := salvage.Split(func() (*txn.State, error) { return storedState(log, shard, s.Identity()) }, entries, committed)
+	if err != nil {
+		return result, fmt.Errorf("%s: shard %d: %w", s.dir, shard, err)
 	}
-	return s, nil
+	return result, nil
 }
 
 // storedState returns the state in a replica's snapshot, or the empty state if it has none.
-func storedState(log *replog.StoredGroup, shard, shards uint32) (*txn.State, error) {
+func storedState(log *replog.StoredGroup, shard uint32, id replog.Identity) (*txn.State, error) {
+	shards := max(id.Shards, id.GrownTo)
+	if shard == 0 {
+		shards = foundedWith(id)
+	}
 	r, err := log.OpenSnapshot()
 	if err != nil || r == nil {
 		return txn.New(shard, shards), err
 	}
 	defer func() { _ = r.Close() }() // opened read-only
 	buf := make([]byte, 64<<10)
-	return txn.RestoreFrom(shard, shards, func() ([]byte, error) {
+	source := func() ([]byte, error) {
 		n, err := io.ReadAtLeast(r, buf, 1)
 		if errors.Is(err, io.EOF) {
 			err = nil
 		}
 		return buf[:n], err
-	})
+	}
+	if shards == 1 {
+		return txn.RestoreAcrossGrowth(source)
+	}
+	return txn.RestoreFrom(shard, shards, source)
 }
 
 // writeSalvaged completes the header from the shards, and writes the backup.
