@@ -273,7 +273,7 @@ func (g *Registrar) renew(ctx context.Context) bool {
 
 // deregister removes a named instance, even though ctx has ended.
 func (g *Registrar) deregister(ctx context.Context) {
-	if !g.accepted.Named {
+	if !g.accepted.Named || errors.Is(context.Cause(ctx), agentlink.ErrRestarting) {
 		return
 	}
 	if err := g.instance().Deregister(context.WithoutCancel(ctx)); err != nil {

@@ -53,7 +53,7 @@ func (agents nodeAgents) localCommitsOff() bool {
 func (c *serveCmd) startAgents(
 	ctx context.Context, agents nodeAgents, self string, guards []guard,
 	here *local.Transport, registry *prometheus.Registry, log *slog.Logger,
-) (stop func()) {
+) (stop func(cause error)) {
 	var services []string
 	for _, s := range c.Agents {
 		services = append(services, s.Service)
@@ -61,7 +61,7 @@ func (c *serveCmd) startAgents(
 	if err := here.RecordAgents(c.Data, services); err != nil {
 		log.Warn("cannot record this node's agents; the status may not warn after a restart without them", "error", err)
 	}
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := context.WithCancelCause(ctx)
 	var running sync.WaitGroup
 	for i, s := range c.Agents {
 		switch {
@@ -82,8 +82,8 @@ func (c *serveCmd) startAgents(
 			})
 		})
 	}
-	return func() {
-		cancel()
+	return func(cause error) {
+		cancel(cause)
 		running.Wait()
 	}
 }

@@ -7,27 +7,41 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"os"
 	"os/signal"
+	"slices"
 	"strings"
 	"syscall"
 
+	"github.com/alecthomas/kong"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"github.com/assent-tx/assent/internal/config"
 	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/node/console"
+	"github.com/assent-tx/assent/internal/node/server"
+	"github.com/assent-tx/assent/internal/sdk/agentlink"
 )
 
 // serveCmd is `assent serve`.
 type serveCmd struct {
 	config.Serve
+	CheckStart bool `hidden:""` // see serve_restart.go
 }
 
-// Run serves until it receives a signal, or until the replicated log or the API fails.
-func (c *serveCmd) Run(ctx context.Context, std *streams) error {
+// Run serves until it receives a signal, or until the replicated log or the API fails. It restarts the process when the
+// cluster grows.
+func (c *serveCmd) Run(ctx context.Context, std *streams, parsed *kong.Context) error {
+	if c.CheckStart {
+		return c.checkStart(parsed, std.out)
+	}
+	restart := c.newRestarter(parsed)
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
+	signals := make(chan os.Signal, 1) // unlike ctx, this still shows after stop whether a signal has arrived
+	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM)
+	defer signal.Stop(signals)
 	log := newLogger(std.err, c.LogFormat, c.LogLevel)
 	for _, note := range c.Notes {
 		log.Warn(note)
@@ -51,22 +65,14 @@ func (c *serveCmd) Run(ctx context.Context, std *streams) error {
 	defer profiles.close()
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	files := newWatchedFiles(registry, log)
-	cfg, err := c.nodeConfig(hosts, files, registry, log)
+	cfg, err := c.securedConfig(hosts, registry, std.err, log)
 	if err != nil {
 		return err
 	}
-	if err := c.configureAuth(&cfg.API, files, std.err, log); err != nil {
-		return err
-	}
-	if err := addTLS(&cfg, &c.Serve, files); err != nil {
-		return err
-	}
-	if err := c.protectAgents(&cfg); err != nil {
-		return err
+	if slices.Equal(parsed.Args, os.Args[1:]) { // otherwise the command runs inside another program
+		cfg.Cluster.CheckRestart = func(ctx context.Context) error { return restart.check(ctx, &cfg) }
 	}
 	cfg.MemoryBytes = c.limitMemory(log)
-	files.watchAgents(c.Agents)
 	agents := c.nodeAgents()
 	cfg.Cluster.AgentsDown = agents.down
 	cfg.API.AgentsStarted, cfg.API.LocalCommitsOff = agents.started, agents.localCommitsOff
@@ -93,12 +99,20 @@ func (c *serveCmd) Run(ctx context.Context, std *streams) error {
 		log.Info("console", "url", strings.TrimSuffix(cmp.Or(c.AdvertiseHTTP, node.URL()), "/")+console.Path)
 	}
 	stopAgents := c.startAgents(ctx, agents, node.URL(), guards, node.Agents, registry, log)
-	defer stopAgents()
+	defer stopAgents(nil)
 
 	select {
 	case <-ctx.Done():
+		signal.Stop(signals)
 		stop() // a second signal now terminates the process immediately
 		log.Info("shutting down: waiting for in-flight requests", "within", c.ShutdownTimeout)
+	case <-node.Driver.Outgrown():
+		if err := storeGrowth(ctx, node, func() { stopAgents(agentlink.ErrRestarting) }, logFailed); err != nil {
+			return &exitError{exitUnknown, err}
+		}
+		cfg.Node.Tracer.Close()
+		stop()
+		return restart.exec(signals, log)
 	case err := <-node.Stopped():
 		_ = node.Close() // report the original error
 		return fmt.Errorf("the API stopped: %w", err)
@@ -108,7 +122,7 @@ func (c *serveCmd) Run(ctx context.Context, std *streams) error {
 		node.API.Close()
 		return &exitError{exitUnknown, fmt.Errorf("the log failed: %w", err)}
 	}
-	stopAgents() // first, because they deregister through this node
+	stopAgents(nil) // first, because they deregister through this node
 	shutdownCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.ShutdownTimeout)
 	defer cancel()
 	if err := node.Shutdown(shutdownCtx); err != nil {
@@ -116,6 +130,28 @@ func (c *serveCmd) Run(ctx context.Context, std *streams) error {
 	}
 	log.Info("ended")
 	return nil
+}
+
+// securedConfig returns the node's configuration, with everything that comes from the files that its settings name.
+func (c *serveCmd) securedConfig(
+	hosts *server.Hosts, registry *prometheus.Registry, logOutput io.Writer, log *slog.Logger,
+) (node.Config, error) {
+	files := newWatchedFiles(registry, log)
+	cfg, err := c.nodeConfig(hosts, files, registry, log)
+	if err != nil {
+		return cfg, err
+	}
+	if err := c.configureAuth(&cfg.API, files, logOutput, log); err != nil {
+		return cfg, err
+	}
+	if err := addTLS(&cfg, &c.Serve, files); err != nil {
+		return cfg, err
+	}
+	if err := c.protectAgents(&cfg); err != nil {
+		return cfg, err
+	}
+	files.watchAgents(c.Agents)
+	return cfg, nil
 }
 
 func addressOf(a net.Addr) string {

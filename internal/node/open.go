@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/assent-tx/assent/internal/fault/failpoint"
 	"github.com/assent-tx/assent/internal/node/cluster"
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/node/replog"
@@ -62,7 +63,7 @@ func (m *Node) Bootstrap(ctx context.Context) (cluster.BootstrapInfo, error) {
 	default:
 		return want, nil
 	}
-	if err == nil && c.Shards != 0 && c.Shards != want.Shards {
+	if err == nil && !c.acceptsShards(want.Shards, want.GrownTo) {
 		err = fmt.Errorf("the cluster has %d shards, not --shards %d: omit the flag, or use the same value on every node", want.Shards, c.Shards)
 	}
 	return want, err
@@ -83,6 +84,7 @@ func (m *Node) startShards(f cluster.BootstrapInfo) error {
 		m.startHistory(m.identity.Cluster, m.identity.Incarnation)
 	}
 	config := m.nodeConfig(f.Shards)
+	config.Grown = f.GrownTo == f.Shards
 	var err error
 	if config.SetAside, err = cluster.SetAsideShards(m.cfg.Data); err != nil {
 		return err
@@ -90,6 +92,9 @@ func (m *Node) startShards(f cluster.BootstrapInfo) error {
 	m.Driver = driver.New(config, m.caller, m.metrics)
 	if m.Log, err = replog.Open(m.logConfig(f)); err != nil {
 		return err
+	}
+	if config.Grown {
+		failpoint.Here("grow:reopened")
 	}
 	members := m.Log.Group(0).Members()
 	if m.Port == nil && len(members) > 1 {
@@ -121,7 +126,7 @@ func (m *Node) nodeConfig(shards uint32) driver.Config {
 		return free < minFree
 	}
 	if m.Port != nil {
-		c.Peers = m.coordinator
+		c.Peers, c.LedElsewhere = m.coordinator, m.LedElsewhere
 	}
 	return c
 }
@@ -130,7 +135,7 @@ func (m *Node) logConfig(f cluster.BootstrapInfo) replog.Config {
 	c := m.cfg.Log
 	c.Dir, c.NodeID, c.Logger = m.cfg.Data, m.cfg.Name, m.cfg.Logger
 	c.ClusterID, c.Incarnation, c.Founders, c.Replicas, c.Join = f.Cluster, f.Incarnation, f.Founders, f.Replicas, f.Join
-	c.Voters = f.Voters
+	c.Voters, c.Grown = f.Voters, f.GrownTo == f.Shards
 	c.Observer = replog.Observer{Append: m.metrics.Appended, Snapshot: m.metrics.Snapshotted}
 	c.MaxOpenFiles = m.files.tables
 	c.WithholdsSnapshots = func(shard uint32) bool { return m.Driver.Comparison(shard).SetAside }

@@ -31,10 +31,17 @@ func (d *Driver) backup(ctx context.Context, at uint32, onLoop func(func(*shard.
 		return nil, err
 	}
 	var c *txn.Capture
-	err = onLoop(func(sh *shard.Shard) { c = sh.State().Capture() })
+	err = onLoop(func(sh *shard.Shard) {
+		if sh.State().Shards() == d.cfg.Shards {
+			c = sh.State().Capture()
+		}
+	})
 	leave()
 	if err != nil {
 		return nil, err
+	}
+	if c == nil { // a follower's state is on the other side of a growth, and would not fit the other shards
+		return nil, shard.NotLeader(at)
 	}
 	indexed := c.Index()
 	if indexed.Size() > maxBackupBytes {
