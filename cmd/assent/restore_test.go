@@ -32,7 +32,7 @@ func restoredRegistry(t *testing.T, file []byte) *txn.State {
 	if err != nil {
 		t.Fatal(err)
 	}
-	st, err := storedState(log, 0, 2)
+	st, err := storedState(log, 0, replog.Identity{Shards: 2})
 	if err != nil {
 		t.Fatal(err)
 	}
