@@ -143,7 +143,7 @@ func (s *Store) Fill(shard uint32, first uint64, encoded [][]byte) error {
 		a := &appender{Store: s, shard: shard}
 		for i := range encoded {
 			var r *Record
-			if r, err = decodeRecord(encoded[i]); err == nil && (r.Number != first+uint64(i) || r.ID.Shard(s.cfg.Shards) != shard) {
+			if r, err = decodeRecord(encoded[i]); err == nil && (r.Number != first+uint64(i) || !s.belongsIn(shard, r)) {
 				err = errForeign
 			}
 			if err != nil {

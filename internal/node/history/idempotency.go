@@ -1,6 +1,7 @@
 package history
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"slices"
@@ -31,7 +32,9 @@ type KeyLookup struct {
 }
 
 // BlocksKeys reports whether FindKey would block a new key of the shard at present.
-func (s *Store) BlocksKeys(shard uint32) bool { return s.blocked(shard, s.views[shard].Load()) != "" }
+func (s *Store) BlocksKeys(shard uint32) bool {
+	return s.blocked(shard, s.views[shard].Load()) != "" || s.Inherits(shard) && s.blocked(0, s.inheritedPart(s.views[0].Load())) != ""
+}
 
 func (s *Store) blocked(shard uint32, v *view) string {
 	switch h := s.health.Load(); {
@@ -45,15 +48,26 @@ func (s *Store) blocked(shard uint32, v *view) string {
 
 // FindKey looks for the transaction that holds an owner's idempotency key. It does not wait for the writer, so the
 // caller must account for the records after Through.
-func (s *Store) FindKey(ctx context.Context, shard uint32, owner, key string) (found KeyLookup, err error) {
+func (s *Store) FindKey(ctx context.Context, shard uint32, owner, key string) (KeyLookup, error) {
+	own, err := s.findKeyIn(ctx, shard, wholeView, owner, key)
+	if err != nil || own.Holder != nil || !s.Inherits(shard) {
+		return own, err
+	}
+	inherited, err := s.findKeyIn(ctx, 0, s.inheritedPart, owner, key)
+	return KeyLookup{Holder: inherited.Holder, Through: own.Through, Blocked: cmp.Or(own.Blocked, inherited.Blocked)}, err
+}
+
+// findKeyIn is like FindKey, for a part of one shard's archive.
+func (s *Store) findKeyIn(ctx context.Context, shard uint32, part func(*view) *view, owner, key string) (found KeyLookup, err error) {
 	wanted := term(termHolder, owner, key)
 	absent := func(v *view) KeyLookup {
 		return KeyLookup{Through: v.latest.Number, Blocked: s.blocked(shard, v)}
 	}
-	if v := s.current(shard); len(v.keys.rangesWith(wanted)) == 0 {
+	if v := part(s.current(shard)); len(v.keys.rangesWith(wanted)) == 0 {
 		return absent(v), nil
 	}
 	err = s.readWritten(shard, func(v *view, r *reader) {
+		v = part(v)
 		found = absent(v)
 		var candidates []*segment
 		for _, number := range v.keys.rangesWith(wanted) {

@@ -114,13 +114,30 @@ func (s *Store) noteKeys(shard uint32, g *segment, terms []uint32) {
 	if i < 0 {
 		i = len(v.keys)
 		v.keys = append(slices.Clip(v.keys), &keyFilter{rangeNumber: number, blocks: make([]block, s.limits.filterBlocks())})
-		if s.cfg.MaxFilterBytes > 0 {
-			v.keys.shrink(s.cfg.MaxFilterBytes / int64(s.cfg.Shards))
-		}
 		s.views[shard].Store(&v)
+		s.shrinkFilters()
 	}
+	filter := s.views[shard].Load().keys[i]
 	for _, term := range terms {
-		v.keys[i].add(term)
+		filter.add(term)
+	}
+}
+
+// shrinkFilters applies MaxFilterBytes to all shards together. Equal shares would not do: after a cluster has grown,
+// shard 0 has all the earlier keys.
+func (s *Store) shrinkFilters() {
+	if used, _ := s.FilterBytes(); s.cfg.MaxFilterBytes == 0 || used <= s.cfg.MaxFilterBytes {
+		return
+	}
+	var all keyFilters
+	for shard := range s.views {
+		all = append(all, s.views[shard].Load().keys...)
+	}
+	all.shrink(s.cfg.MaxFilterBytes)
+	for shard := range s.views {
+		v := *s.views[shard].Load()
+		v.keys, all = slices.Clone(all[:len(v.keys)]), all[len(v.keys):]
+		s.views[shard].Store(&v)
 	}
 }
 

@@ -94,6 +94,8 @@ type Store struct {
 	created time.Time              // the origin of monotonic time
 	views   []atomic.Pointer[view] // by shard; replaced only while writing is held
 
+	inherited atomic.Uint64 // see SetInherited
+
 	mu      sync.Mutex // guards next and busy; held only briefly, because the shards' loops take it
 	next    batch
 	busy    bool // the writer has taken a batch and not finished it

@@ -24,6 +24,8 @@ type view struct {
 	segments []*segment // sorted, disjoint and above the floor
 	lost     []Range    // missing records that no other node could supply
 	keys     keyFilters // have at least the idempotency keys that the segments hold
+
+	catchingUp bool // the replica has yet to reach latest, so its log will fill the last gap; see Store.inheritedPart
 }
 
 // find returns the index of the first segment that ends at or after a number, and whether it has that number.
@@ -69,7 +71,7 @@ func (v *view) gaps(shard uint32, refills bool) (gaps []wire.Gap) {
 		lost := slices.ContainsFunc(v.lost, func(r Range) bool { return r.First <= first && last <= r.Last })
 		gaps = append(gaps, wire.Gap{
 			Shard: shard, First: first, Last: last, Records: last - before.Number,
-			From: unixMs(before.Ms), Until: unixMs(untilMs), Refilling: refills && !lost,
+			From: unixMs(before.Ms), Until: unixMs(untilMs), Refilling: refills && !lost || v.catchingUp && last == v.latest.Number,
 		})
 	}
 	for _, g := range v.segments {
