@@ -53,7 +53,7 @@ func (r *runner) countGrowth(v *txn.Service, c *shard.Call, forgotten txnid.ID) 
 		*held = heldCleanups{term: c.Term, byService: map[string]*[recordKinds]growth{}}
 	}
 	kinds := held.byService[v.Name]
-	if cleanupLag(r.sh.State(), forgotten) == 0 || !keepsRecords(v) {
+	if w := r.sh.State().Watermark(); w == 0 || forgotten.UnixMs() > w || !keepsRecords(v) {
 		if kinds != nil {
 			kinds[recordsOf(c)] = growth{}
 		}
@@ -70,7 +70,7 @@ func (r *runner) countGrowth(v *txn.Service, c *shard.Call, forgotten txnid.ID) 
 	g.records++
 }
 
-// heldCleanup reports which transaction of this shard keeps a service from deleting its old records, and estimates how
+// heldCleanup reports what keeps a service from deleting its old records of this shard, and estimates how
 // many records have piled up. It must run on the shard's loop.
 func (r *runner) heldCleanup(service string) (out wire.HeldCleanup) {
 	st := r.sh.State()
@@ -88,16 +88,25 @@ func (r *runner) heldCleanup(service string) (out wire.HeldCleanup) {
 		if kind == ofBranches {
 			own = st.ForgottenBelowAt(service)
 		}
-		holder := r.forgottenBelow(e.service, kind, own)
-		lag := cleanupLag(st, holder.From)
-		if lag == 0 || st.Get(holder.From) == nil { // holder comes from a cache, so its transaction may be gone by now
+		held := r.cleanupHolder(r.forgottenBelow(e.service, kind, own))
+		if held.Lag == 0 {
 			continue
 		}
 		perSecond := float64(g.records) / max(time.Since(g.since), minGrowthWindow).Seconds()
-		out.Add(wire.HeldCleanup{
-			Transaction: holder.From.String(), WaitsAt: holder.Service, Lag: lag,
-			Records: int(perSecond * lag.Seconds()), RecordsPerDay: int(perSecond * (24 * time.Hour).Seconds()),
-		})
+		held.Records, held.RecordsPerDay = int(perSecond*held.Lag.Seconds()), int(perSecond*(24*time.Hour).Seconds())
+		out.Add(held)
 	}
 	return out
+}
+
+// cleanupHolder names the shard or transaction that keeps a result of forgottenBelow from rising, if there is one.
+func (r *runner) cleanupHolder(bound txn.Needed) wire.HeldCleanup {
+	st := r.sh.State()
+	if at, stalledFor := r.d.stalledShard(); stalledFor > 0 {
+		return wire.HeldCleanup{Shard: at, Lag: stalledFor}
+	}
+	if st.Get(bound.From) == nil && !r.isForeignTransaction(bound.From) { // bound comes from a cache, so its transaction may be gone
+		return wire.HeldCleanup{}
+	}
+	return wire.HeldCleanup{Transaction: bound.From.String(), WaitsAt: bound.Service, Lag: cleanupLag(st, bound.From)}
 }

@@ -142,7 +142,7 @@ func (d *Driver) callCheck(ctx context.Context, id txnid.ID, q wire.OrphanQuery)
 		r, err := d.callService(attempt, &rm.Call{
 			Phase: rm.Do, Action: checkAction(e.service), Operations: [][]byte{localcommit.Request{}.Encode()},
 			Service: q.DecidedBy, Generation: e.service.Generation, Only: instances, Failures: failures,
-			Txn: id, Branch: 1, Attempt: failures + 1, Shard: id.Shard(d.cfg.Shards), Shards: d.cfg.Shards,
+			Txn: id, Branch: 1, Attempt: failures + 1, Shard: id.Shard(d.cfg.Shards),
 		})
 		cancel()
 		if err == nil && r.Kind == rm.Executed && len(r.Results) == 1 && localcommit.Result(r.Results[0]).Valid() {

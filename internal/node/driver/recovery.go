@@ -30,7 +30,7 @@ func (d *Driver) Recovery(ctx context.Context, q wire.RecoveryQuery) (wire.Recov
 
 func (d *Driver) recoverySource() *recovery.Source {
 	source := &recovery.Source{
-		Sweep: d.SweepReport(), Transactions: verifierHost{d}.leaders().Transactions, Transaction: d.sweepHost.Transaction,
+		Sweep: d.SweepReport(), Transactions: d.leaders().Transactions, Transaction: d.sweepHost.Transaction,
 		ReadRecords: d.readRecords, ReadOperations: d.verifier.ReadOperations, Uncompared: d.verifier.Uncompared,
 	}
 	for _, e := range d.registry.Load().byName.Scan {

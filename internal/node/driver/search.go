@@ -82,6 +82,23 @@ func (d *Driver) SearchAt(ctx context.Context, at uint32, q wire.SearchQuery) (w
 	return wire.MergeParts([]wire.SearchPart{live, archived}, q.PageSize, q.Newest), nil
 }
 
+// searchWithInherited is like SearchAt, but also searches the history from before the cluster grew. That history has
+// the transactions of all shards, so the query must match only those of shard at, as an idempotency key does.
+func (d *Driver) searchWithInherited(ctx context.Context, at uint32, q wire.SearchQuery) (wire.SearchPart, error) {
+	q.PageSize = pageSize(q.PageSize)
+	own, err := d.SearchAt(ctx, at, q)
+	store := d.cfg.History
+	if err != nil || store == nil || !store.Inherits(at) {
+		return own, err
+	}
+	f, err := history.NewFilter(q, time.Now())
+	if err != nil {
+		return wire.SearchPart{}, err
+	}
+	inherited, err := store.Search(ctx, 0, f)
+	return wire.MergeParts([]wire.SearchPart{own, inherited}, q.PageSize, q.Newest), err
+}
+
 // narrow removes the transactions of an index page that cannot match a search, to save the shard's loop that work.
 // beyond is true if the page has gone past the search's range of ids.
 func (x *index) narrow(found []*txn.Txn, f *history.Filter) (left []*txn.Txn, beyond bool) {

@@ -267,6 +267,9 @@ var cases = []struct {
 	{"a clean-up is held", "notice cleanup_held a", "Transaction t1", func(w *world) {
 		w.a.Health.Cleanup = wire.HeldCleanup{Transaction: "t1", WaitsAt: "b", Lag: time.Hour, Records: 10, RecordsPerDay: 240}
 	}},
+	{"a shard holds a clean-up", "notice cleanup_held a", "Shard 2 has held back", func(w *world) {
+		w.a.Health.Cleanup = wire.HeldCleanup{Shard: 2, Lag: time.Hour, Records: 10, RecordsPerDay: 240}
+	}},
 	{"a held clean-up has grown", "warning cleanup_held a", "12000000 a day", func(w *world) {
 		w.a.Health.Cleanup = wire.HeldCleanup{Transaction: "t1", Lag: time.Hour, Records: manyHeldRecords, RecordsPerDay: 12_000_000}
 	}},

@@ -18,6 +18,7 @@ const (
 )
 
 // cleanupsHeld reports the services that cannot delete old records, because an older transaction may still call them.
+// In a grown cluster, the cause may also be a whole shard.
 func (s *Snapshot) cleanupsHeld() (all []Finding) {
 	for i := range s.Services {
 		v := &s.Services[i]
@@ -34,6 +35,12 @@ func (s *Snapshot) cleanupsHeld() (all []Finding) {
 			NotAffected: "No transaction waits for the clean-up.",
 			Outlook:     "The records are deleted once that transaction's work has ended.",
 			Remedies:    heldCleanupRemedies(v),
+		}
+		if held.Transaction == "" {
+			f.Cause = fmt.Sprintf("Shard %d has held back the clean-up of %s for %s", held.Shard, v.Name, FormatDuration(held.Lag))
+			f.Outlook = "The records are deleted once that shard's watermark follows the others again."
+			f.Remedies = []Remedy{showClusterRemedy("The shard's watermark stands still",
+				"Check that the shard has a leader that all nodes can reach, and that the nodes' clocks agree.")}
 		}
 		if held.Records >= manyHeldRecords || v.Broker != "" && held.Records >= manyHeldMarkers {
 			f.Severity = Warning

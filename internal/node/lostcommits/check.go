@@ -37,9 +37,11 @@ type Coordinator interface {
 	// Service returns the latest state of one of them, or nil.
 	Service(name string) *txn.Service
 	Shards() uint32
+	// LabelShards returns the number of shards that services see, and keep watermarks for. It is 1 in a grown cluster.
+	LabelShards() uint32
 	SearchAt(ctx context.Context, shard uint32, q wire.SearchQuery) (wire.SearchPart, error)
 	HorizonAt(ctx context.Context, shard uint32) (Horizon, error)
-	// Call calls a service. An indefinite result is an error.
+	// Call fills in the cluster, its LabelShards and the identity, and calls a service. An indefinite result is an error.
 	Call(ctx context.Context, c *rm.Call) (rm.Result, error)
 	// Record returns once the result is in the log.
 	Record(ctx context.Context, c *txn.Compared) error
@@ -206,7 +208,7 @@ func readEvidence(
 	ctx context.Context, c Coordinator, service *txn.Service, instances []string, q evidence.Request,
 ) (evidence.Report, error) {
 	result, err := c.Call(ctx, &rm.Call{
-		Phase: rm.Status, Service: service.Name, Generation: service.Generation, Shards: c.Shards(), Attempt: 1,
+		Phase: rm.Status, Service: service.Name, Generation: service.Generation, Attempt: 1,
 		Txn: txnid.Floor(1), Branch: 1, // no transaction has this id
 		Only: instances, Verify: &q,
 	})

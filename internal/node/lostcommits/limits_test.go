@@ -31,6 +31,8 @@ func (m *movedServices) Service(name string) *txn.Service { return m.byName[name
 
 func (*movedServices) Shards() uint32 { return 1 }
 
+func (*movedServices) LabelShards() uint32 { return 1 }
+
 func (*movedServices) Record(context.Context, *txn.Compared) error { return nil }
 
 func (*movedServices) HorizonAt(context.Context, uint32) (Horizon, error) { return Horizon{}, nil }

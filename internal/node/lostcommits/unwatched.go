@@ -36,7 +36,7 @@ func (v *Verifier) probeUnwatched(stop <-chan struct{}) {
 					continue
 				}
 				probe := rm.Probe(instance.Instance, instance.StatusURL != "")
-				probe.Service, probe.Generation, probe.Shards = service.Name, service.Generation, v.coordinator.Shards()
+				probe.Service, probe.Generation = service.Name, service.Generation
 				calls.Go(func() { _, _ = v.coordinator.Call(ctx, probe) }) // package queue keeps the result
 				if !wait(unwatchedPace) {
 					return

@@ -24,7 +24,6 @@ type unwatched struct {
 
 func (u *unwatched) Services() []*txn.Service    { return u.services }
 func (u *unwatched) Service(string) *txn.Service { return u.services[0] }
-func (*unwatched) Shards() uint32                { return 1 }
 
 // Call hangs, which must not delay other probes.
 func (u *unwatched) Call(ctx context.Context, c *rm.Call) (rm.Result, error) {

@@ -47,7 +47,7 @@ type world struct {
 	searches    int
 	onSearch    func()
 
-	inQuestion, listFails bool
+	inQuestion, listFails, grown bool
 }
 
 // inWorld runs a test whose service has two instances on a verified database.
@@ -195,6 +195,15 @@ func (w *world) InQuestion(context.Context) (services map[string]bool, complete 
 }
 
 func (*world) Shards() uint32 { return shards }
+
+func (w *world) LabelShards() uint32 {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.grown {
+		return 1
+	}
+	return shards
+}
 
 func (w *world) SearchAt(_ context.Context, shard uint32, q wire.SearchQuery) (wire.SearchPart, error) {
 	w.mu.Lock()

@@ -289,7 +289,7 @@ func translateWork(c *rm.Call, phase participant.Phase) *participant.Call {
 func translate(c *rm.Call, phase participant.Phase) *participant.Call {
 	call := &participant.Call{
 		Phase: phase, Cluster: c.Cluster, Transaction: c.Txn.String(), Branch: c.Branch, Service: c.Service,
-		Attempt: uint64(c.Attempt), Term: c.Term, Token: c.Token, Shard: c.Shard, Shards: c.Shards, Identity: c.Identity,
+		Attempt: uint64(c.Attempt), Term: c.Term, Token: c.Token, Shard: c.LabelShard(), Shards: c.Shards, Identity: c.Identity,
 	}
 	if !c.Forgotten.IsZero() {
 		call.ForgottenBelow, call.VerifiedRun = c.Forgotten.String(), c.VerifiedRun

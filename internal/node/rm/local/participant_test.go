@@ -179,3 +179,9 @@ func TestErrorsDoNotExposeDatabaseText(t *testing.T) {
 		t.Errorf("a call for another service: %+v", r)
 	}
 }
+
+func TestShardOfAGrownClusterCallsAsShard0(t *testing.T) {
+	if got := translate(&rm.Call{Shard: 5, Shards: 1}, participant.PhaseCommit); got.Shard != 0 || got.Shards != 1 {
+		t.Errorf("got shard %d of %d, want 0 of 1", got.Shard, got.Shards)
+	}
+}

@@ -33,7 +33,7 @@ func (r *outgoing) describeAction(c *rm.Call, transaction string) {
 	r.add("Assent-Token", c.Token)
 	r.add("Assent-Term", strconv.FormatUint(c.Term, 10))
 	r.add("Assent-Attempt", strconv.FormatUint(uint64(c.Attempt), 10))
-	r.add("Assent-Shard", strconv.FormatUint(uint64(c.Shard), 10))
+	r.add("Assent-Shard", strconv.FormatUint(uint64(c.LabelShard()), 10))
 	r.add("Assent-Shards", strconv.FormatUint(uint64(c.Shards), 10))
 	r.add("Assent-Order-Hash", c.OrderHash)
 	if c.OriginalToken != "" {

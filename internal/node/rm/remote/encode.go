@@ -56,7 +56,7 @@ func appendCall(dst []byte, c *rm.Call) []byte {
 		dst = appendRepair(dst, c)
 	}
 	dst = append(dst, `,"shard":`...)
-	dst = strconv.AppendUint(dst, uint64(c.Shard), 10)
+	dst = strconv.AppendUint(dst, uint64(c.LabelShard()), 10)
 	dst = append(dst, `,"shards":`...)
 	dst = strconv.AppendUint(dst, uint64(c.Shards), 10)
 	if c.Phase == rm.Execute {

@@ -197,6 +197,11 @@ func (c *cluster) Send(m *shard.Message) {
 	}
 }
 
+// WatermarkAt implements driver.Peers.
+func (c *cluster) WatermarkAt(ctx context.Context, at uint32) (driver.WatermarkReport, error) {
+	return atLeader(ctx, c, at, func(d *driver.Driver) (driver.WatermarkReport, error) { return d.WatermarkAt(ctx, at) })
+}
+
 // HorizonAt implements driver.Peers.
 func (c *cluster) HorizonAt(ctx context.Context, at uint32) (lostcommits.Horizon, error) {
 	return atLeader(ctx, c, at, func(d *driver.Driver) (lostcommits.Horizon, error) { return d.HorizonAt(ctx, at) })
