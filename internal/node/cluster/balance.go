@@ -94,7 +94,8 @@ func changes(s placement.Step) uint32 {
 	return 0
 }
 
-// view returns the cluster state for package placement. ok is false while status information is missing.
+// view returns the cluster state for package placement. ok is false while status information is missing, or any shard has
+// no leader. A growth relies on that; see grow.go.
 //
 // behind marks the shards in which a live voter has not learned the current membership yet. Its key is the shard's
 // number plus 1, as the function changes returns it. A marked shard must get no further membership change. The Raft

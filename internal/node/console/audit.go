@@ -28,6 +28,7 @@ var auditLabels = map[string]string{
 	"remove":   "Removed",
 	"transfer": "Transferred leadership of",
 	"replicas": "Set the number of replicas",
+	"grow":     "Grew the cluster",
 	"release":  "Ended the pause of",
 	"restore":  "Restored the cluster from a backup",
 

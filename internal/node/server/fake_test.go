@@ -338,6 +338,15 @@ func (f *fake) SetReplicas(_ context.Context, replicas int) (wire.Cluster, error
 	return f.move("replicas %d", replicas)
 }
 
+func (*fake) GrowCluster(_ context.Context, q wire.GrowRequest) (wire.Growth, error) {
+	if !q.DryRun {
+		return wire.Growth{Shards: q.Shards, State: wire.GrowthCommitted}, nil
+	}
+	return wire.Growth{Shards: q.Shards, State: wire.GrowthChecked, Changes: []wire.GrowthChange{
+		{Kind: "agents", Message: "Agents restart.", Services: []string{"ledger-a"}}, {Kind: "cleanup", Message: "Records stay."},
+	}}, nil
+}
+
 func (f *fake) TransferShard(_ context.Context, shard uint32, to string) (wire.Cluster, error) {
 	return f.move("transfer %d %s", shard, to)
 }

@@ -46,7 +46,7 @@ var letIn = map[string]string{
 	"register operate":                       "WakeService RemoveInstance",
 	"read read-data operate":                 "ListTransactions ExportHistory GetHistoryStatus ListLocks ListDeadlocks ListServices ListLostCommits ListRecovery ListAuditEntries ListFindings Metrics ServerReflectionInfo",
 	"operate":                                "ResolveTransaction SettleBranch RetryBranch RepublishMessage RepairReservation AcceptBroker VerifyService ResolveLostCommits FinishOrphans DrainNode UndrainNode TransferShard ReleaseCluster",
-	"":                                       "RemoveNode SetReplicas Backup RecordBackup",
+	"":                                       "RemoveNode SetReplicas GrowCluster Backup RecordBackup",
 
 	"nobody submit register credential read read-data operate":       "GetCluster",
 	"wrong nobody submit register credential read read-data operate": "Live Ready AgentsReady Check List Watch",

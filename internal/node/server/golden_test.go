@@ -366,6 +366,11 @@ func (r *recorder) SetReplicas(_ context.Context, replicas int) (wire.Cluster, e
 	return theCluster(), r.record("SetReplicas", replicas)
 }
 
+func (r *recorder) GrowCluster(ctx context.Context, q wire.GrowRequest) (wire.Growth, error) {
+	growth, _ := r.fake.GrowCluster(ctx, q)
+	return growth, r.record("GrowCluster", q)
+}
+
 func (r *recorder) TransferShard(_ context.Context, shard uint32, to string) (wire.Cluster, error) {
 	return theCluster(), r.record("TransferShard", shard, to)
 }
