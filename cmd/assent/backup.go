@@ -319,7 +319,8 @@ The old cluster may have ended the transactions that were undecided in the backu
 hazards unless their participants confirm a commit: assent recovery list says what to do about each.
 
 --shards changes the number of shards. Stop the clients, wait until no transaction is open and no
-message is undelivered, resolve all hazards, and then take the backup.
+message is undelivered, resolve all hazards, and then take the backup. A running cluster of one
+shard needs none of that: use assent cluster grow.
 
 The restored cluster has no record of what happened after the backup. Transactions that ended
 since then are unknown to it, and their IDs are rejected as expired rather than run again. The

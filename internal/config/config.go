@@ -55,7 +55,7 @@ type Serve struct {
 	Data   string `required:"" placeholder:"DIR" help:"Directory for the log and snapshots; created if missing. Only one process may use it."`
 	Node   string `default:"node-1" help:"Permanent name of this node; stored in the data directory."`
 	Zone   string `placeholder:"NAME" help:"Zone in which this node runs, such as eu-west-1a. A cluster spreads each shard's voters over its zones."`
-	Shards uint32 `placeholder:"N" help:"Number of shards that transactions and locks are spread over; after the first start, only 'assent restore --shards' changes it (default: the stored number, or 1)."`
+	Shards uint32 `placeholder:"N" help:"Number of shards of a new cluster (default: the stored number, or 1). Start with one, and use 'assent cluster grow' when its leader is the limit."`
 	HTTP   string `name:"http" default:"127.0.0.1:7070" placeholder:"ADDR" help:"Address of the REST API, /healthz, /readyz and /metrics (default ${default})."`
 	GRPC   string `name:"grpc" default:"127.0.0.1:7071" placeholder:"ADDR" help:"Address of the gRPC API (default ${default}); empty disables it."`
 

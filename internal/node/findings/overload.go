@@ -156,8 +156,9 @@ func describeOverload(o *wire.Overload, node string, v *wire.Service) (what stri
 		}
 	case flow.CauseNode:
 		return "Node " + node + " is overloaded", Remedy{
-			Case:   "A node is overloaded",
-			Advice: "Give it more CPU time or a faster disk, or spread more shards over more nodes.",
+			Case: "A node is overloaded",
+			Advice: "Give it more CPU time or a faster disk, or spread more shards over more nodes. " +
+				"To split a single shard, use assent cluster grow.",
 		}
 	case flow.CauseMemory:
 		what = "A node's memory budget is used up"
