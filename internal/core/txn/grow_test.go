@@ -130,6 +130,26 @@ func TestGrowthCopyBytesArePinned(t *testing.T) {
 	}
 }
 
+func TestSagaAndHazardContinueAtTheirNewHome(t *testing.T) {
+	saga, hazard := testID(2).WithHome(1, 2), testID(3).WithHome(1, 2)
+	step := BeginBranch{Service: "a", Generation: 1, Ops: [][]byte{{'1'}}, Action: &Action{Name: "book", Kind: Undoable, InOrder: true}}
+	s := grownFrom(t, withEntry(t, idleSingle(t),
+		AppendBegin(nil, &Begin{ID: saga, TimeoutMs: 1000, Branches: []BeginBranch{step, step}}),
+		AppendActed(nil, &Acted{ID: saga, Result: []byte("booking 7")}),
+		AppendBegin(nil, beginOf(hazard, []string{"a"})), AppendCommit(nil, Commit{ID: hazard, Enlisted: 1, Yes: []uint32{0}}),
+		AppendAck(nil, Ack{ID: hazard, Status: BranchHazardUnknown})), 2)[1]
+
+	applyInTerm(t, s, 2, s.NowMs(), AppendAbort(nil, AbortCmd{ID: saga, Reason: reason.Timeout}), AppendForget(nil, Forget{Count: 2}))
+	if b := s.Get(saga).Branches[0]; b.Status != BranchFinishing || string(b.Action.Result) != "booking 7" || s.Hazards() != 1 {
+		t.Fatalf("want an undo with the action's result, and a listed hazard:\n%s", s)
+	}
+	applyInTerm(t, s, 2, s.NowMs(), AppendAck(nil, Ack{ID: saga, Branch: 1, Status: BranchDone}),
+		AppendAck(nil, Ack{ID: saga, Status: BranchDone}), AppendResolve(nil, hazard, "checked"))
+	if err := s.Check(); err != nil || s.sagas.len() != 1 || s.UndoBytes() != 0 || s.Hazards() != 0 {
+		t.Errorf("want an ended saga, and no hazard: %v\n%s", err, s)
+	}
+}
+
 func TestNewShardsRejectRemovedServices(t *testing.T) {
 	for _, s := range grownFrom(t, idleSingle(t), 2) {
 		if s.BranchRejection("gone", 2) == "" || s.BranchRejection("a", 1) != "" || s.BranchRejection("gone", 3) != "" {

@@ -114,6 +114,13 @@ func level16State(t testing.TB) *State {
 	return s
 }
 
+// level17State is one of the two shards after a growth with locks, waiters and queues. It has followed a watermark since.
+func level17State(t *testing.T, shard int) *State {
+	s := grownFrom(t, busySingle(t), 2)[shard]
+	applyInTerm(t, s, 2, s.NowMs(), AppendForget(nil, Forget{WatermarkMs: s.NowMs()}))
+	return s
+}
+
 func TestLaterLevelsAreAppliedAsReleased(t *testing.T) {
 	for _, release := range []struct {
 		commit, file string // a golden file, and the git commit whose code wrote it
@@ -127,6 +134,8 @@ func TestLaterLevelsAreAppliedAsReleased(t *testing.T) {
 		{"57de110f", "snapshot-v16.bin", level14State(t)},
 		{"292c6129", "snapshot-v17.bin", level15State(t)},
 		{"776d22f6", "snapshot-v18.bin", level16State(t)},
+		{"1a63d8cc", "snapshot-v19.bin", level17State(t, 0)},
+		{"1a63d8cc", "snapshot-v19-shard1.bin", level17State(t, 1)},
 	} {
 		t.Run(release.commit, func(t *testing.T) {
 			released, err := os.ReadFile("testdata/golden/" + release.file)
@@ -136,7 +145,7 @@ func TestLaterLevelsAreAppliedAsReleased(t *testing.T) {
 			if !bytes.Equal(snapshotOf(release.state), released) {
 				t.Errorf("state differs from the released snapshot:\n%s", release.state)
 			}
-			if s, err := Restore(0, release.state.shards, released); err != nil || !bytes.Equal(snapshotOf(s), released) {
+			if s, err := Restore(release.state.shard, release.state.shards, released); err != nil || !bytes.Equal(snapshotOf(s), released) {
 				t.Errorf("the released snapshot does not round-trip: %v", err)
 			}
 		})
