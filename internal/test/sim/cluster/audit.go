@@ -11,6 +11,9 @@ import (
 type group struct {
 	c     *Cluster
 	shard int
+	// seeds and firstVoters are set if a growth has created the shard.
+	seeds       *txn.Seeds
+	firstVoters *config
 
 	committed   []rec    // log index i is committed[i-1]
 	committedIn []uint64 // term of the replica that first committed each entry
@@ -187,11 +190,11 @@ func (g *group) sameState(r *replica, sure bool) {
 }
 
 func (g *group) replay(upTo uint64) [32]byte {
-	st := txn.New(uint32(g.shard), uint32(len(g.c.groups)))
+	st := g.firstState()
 	var effects []txn.Effect
-	for i := range g.committed[:upTo] {
+	for i := st.Applied(); i < upTo; i++ {
 		if e := &g.committed[i]; e.kind == recData {
-			if err := st.Apply(uint64(i+1), e.term, e.data, &effects); err != nil {
+			if err := st.Apply(i+1, e.term, e.data, &effects); err != nil {
 				g.c.w.Fail("replay of shard %d: %v", g.shard, err)
 			}
 			effects = effects[:0]
@@ -224,6 +227,9 @@ func (g *group) leaderLost(r *replica) {
 func (g *group) leads(r *replica) {
 	if !r.word.leads || r.lead == nil || r.lead.term != r.word.term || r.sh.State().Term() != r.word.term {
 		g.c.w.Fail("%s: the shard leads term %d before it has applied the LEAD that it proposed for it (%d)", r, r.word.term, r.sh.State().Term())
+	}
+	if shards := int(r.sh.State().Shards()); shards != r.n.shards {
+		g.c.w.Fail("%s: a node of %d shards leads a cluster of %d", r, r.n.shards, shards)
 	}
 	if r.word.term > 1 && r.sh.State().Live() > 0 {
 		g.c.w.Hit(LedWithOpen)

@@ -43,7 +43,9 @@ func (g *group) durable(index uint64, e *rec) {
 		switch f.Kind {
 		case txn.EffectStale:
 			g.c.w.Hit(StaleEntryIgnored)
-			if e.by.term == e.term {
+			if e.term == g.oracle.Cut().Term {
+				w.Hit(IgnoredAfterGrow)
+			} else if e.by.term == e.term {
 				w.Fail("shard %d: entry %d is ignored in its own term", g.shard, index)
 			}
 		case txn.EffectBegan:
@@ -117,6 +119,9 @@ func (g *group) durable(index uint64, e *rec) {
 		}
 	}
 	g.open = keep
+	if seeds := g.oracle.TakeSeeds(); seeds != nil {
+		g.split(seeds)
+	}
 }
 
 // decides checks that the first decision is final and that the reason given for an abort really occurred.

@@ -125,6 +125,9 @@ func (g *group) told(r *replica, q *request, rep *shard.Reply) {
 		g.c.w.Line("%s: reports service %s, generation %d, removed: %t", r, v.Service.Name, v.Service.Generation, v.Removed)
 		return
 	}
+	if _, grows := q.ev.(*shard.Grow); grows && g.oracle.Grown() {
+		return
+	}
 	if rep.View == nil {
 		w.Fail("%s: empty reply", r)
 	}

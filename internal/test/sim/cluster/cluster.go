@@ -19,6 +19,7 @@ type Cluster struct {
 	asks   bool // clients query each other's transactions, so no extra rollbacks may be injected
 	nodes  []*node
 	groups []*group
+	growth *growth // nil if the number of shards never changes
 
 	cut      [][]bool // cut[from][to] is true if that link is down
 	minority map[int]bool
@@ -72,7 +73,7 @@ func (c *Cluster) found(voters func(shard int) []int) {
 
 func (c *Cluster) addNode() *node {
 	shards := c.w.Options().Shards
-	n := &node{c: c, id: len(c.nodes), reps: make([]*replica, shards), belief: make([]int, shards)}
+	n := &node{c: c, id: len(c.nodes), shards: shards, reps: make([]*replica, shards), belief: make([]int, shards)}
 	n.offsetUs = c.w.UpTo(1_000_000_000)
 	if c.opt.ClockPct > 0 && c.w.IntN(100) < c.opt.ClockPct {
 		n.ppm = c.w.UpTo(100_000) - 50_000
@@ -105,6 +106,7 @@ type request struct {
 	ev       shard.Event
 	answer   func(*shard.Reply)
 	answered bool
+	shards   int // the number for which its locks were divided
 	entry    *node
 	at       *replica // the replica at which it waits
 	life     int
@@ -150,7 +152,7 @@ func (c *Cluster) Ask(id txnid.ID, ev func(shard.Token) shard.Event, answer func
 		}
 	}
 	for _, q := range copies {
-		q.entry = n
+		q.entry, q.shards = n, len(c.groups)
 		if w.Chance(c.opt.LossPct) {
 			continue
 		}
@@ -188,7 +190,11 @@ func (c *Cluster) route(n *node, q *request, hops int) {
 	if q.at != nil { // a connection delivers a request only once
 		return
 	}
-	s := int(q.id.Shard(uint32(len(c.groups))))
+	s := int(q.id.Shard(uint32(n.shards)))
+	if q.shards != n.shards { // a real node would divide the locks itself; here, the client's retry does
+		c.refuse(n, q, s)
+		return
+	}
 	r := n.reps[s]
 	if r != nil && r.sh != nil {
 		if _, get := q.ev.(*shard.Get); get && !r.sh.Leading() && c.w.IntN(2) == 0 {
@@ -327,7 +333,7 @@ func (c *Cluster) Committed(id txnid.ID) bool {
 // Quiet implements sessions.Cluster. It reports whether every shard has a leader, all replicas have
 // applied the whole log, and no transaction is open or holds a lock.
 func (c *Cluster) Quiet() bool {
-	if c.w.NowUs() < c.lateUntilUs {
+	if c.w.NowUs() < c.lateUntilUs || c.awaitsGrowth() {
 		return false
 	}
 	for _, g := range c.groups {

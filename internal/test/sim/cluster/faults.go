@@ -181,7 +181,7 @@ func (c *Cluster) members(onlyGone bool) {
 
 // mayReconfigure reports whether it is safe for the leader r to change the shard's members now.
 func (g *group) mayReconfigure(r *replica) bool {
-	if !r.mayChange() {
+	if !r.mayChange() || g.c.growing() {
 		return false
 	}
 	// A voter with an older configuration does not vote for a node that is not a voter in it. If that
@@ -232,7 +232,7 @@ func (g *group) member(r *replica, onlyGone bool) {
 	}
 	var free []*node
 	for _, n := range c.alive() {
-		if !cfg.has(n.id) && !g.removed[n.id] && n.up {
+		if !cfg.has(n.id) && !g.removed[n.id] && n.up && n.shards == len(c.groups) {
 			free = append(free, n)
 		}
 	}

@@ -21,6 +21,9 @@ type node struct {
 	belief  []int // presumed leader of each shard
 	slowUs  int64 // maximum extra delay of incoming Raft messages
 
+	shards     int // the number that its data directory has
+	outgrownIn int // the life in which it last saw that the cluster has grown
+
 	offsetUs, ppm, wallMs int64 // monotonic clock offset and drift, and wall clock offset
 }
 

@@ -22,6 +22,11 @@ func Run(seed uint64, lines *sim.Lines) sim.Result {
 	}
 	opt.Moves = seed%7 == 3
 	opt = opt.Crowded(seed)
+	if sim.Grows(seed) {
+		opt.Shards, opt.CommutePct = 1, 60*int(seed/4%2)
+		r := sessions.RunOn(seed, opt, lines, buildGrowing)
+		return r.Judged()
+	}
 	if seed/4%4 == 3 { // clients query and end each other's transactions
 		opt.Transactions = 40
 		return sessions.RunStatusOn(seed, opt, lines, func(w *sessions.World) sessions.Cluster { return build(w, true) })

@@ -65,6 +65,10 @@ var (
 	ClockJumped               = situations.New("wall clock jumped")
 	WaitGivenUp               = situations.New("wait canceled")
 	Forgotten                 = situations.New("transaction forgotten")
+
+	GrewWithWaiters    = situations.New("growth while transactions waited for locks")
+	IgnoredAfterGrow   = situations.New("entry of the old leader ignored after GROW")
+	CrashedBeforeSeeds = situations.New("crash before the seeds were stored")
 )
 
 // ofClients lists the client and participant situations that a batch must also reach.
@@ -75,3 +79,6 @@ var ofClients = sim.Situations{
 
 // RestoredWhileLeading is too rare with random options, so it has a test of its own.
 const RestoredWhileLeading sim.Situation = "snapshot installed at a stale leader"
+
+// GrewBySnapshot is too rare for the usual share of seeds that grow.
+const GrewBySnapshot sim.Situation = "node learned of the growth from a snapshot"

@@ -15,6 +15,7 @@ type shardLog struct {
 	term      uint64
 	state     *txn.State // has applied every committed entry
 	forgotten []*txn.Txn // in the order of their numbers
+	inherited []*txn.Txn // what shard 0 had forgotten when a growth created this shard
 
 	leader, deposed *replica
 }
@@ -99,4 +100,5 @@ func (r *replica) commit(entry []byte) {
 		w.Fail("shard %d: the leader, which started from a snapshot, differs from a replay of the log", l.index)
 	}
 	r.Flush()
+	r.growIfDue()
 }

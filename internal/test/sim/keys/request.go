@@ -50,7 +50,11 @@ func (q *request) attempt() {
 		r = l.deposed
 	}
 	lookup := shard.KeyLookup{Key: q.key, AbsentBelow: uint64(r.archived) + 1}
-	archived := slices.IndexFunc(l.forgotten[:r.archived], q.heldBy)
+	archive := slices.Concat(l.forgotten[:r.archived], l.inherited)
+	archived := slices.IndexFunc(archive, q.heldBy)
+	if archived >= r.archived {
+		w.Hit(inheritedAHolder)
+	}
 	if archived >= 0 {
 		lookup.AbsentBelow = 0
 	}
@@ -63,7 +67,7 @@ func (q *request) attempt() {
 			case reply.Err == nil || reply.Err.Code != reason.IdempotencyKeyInUse:
 				q.retry()
 			case archived >= 0:
-				q.finishWith(l.forgotten[archived], replayedFromArchive)
+				q.finishWith(archive[archived], replayedFromArchive)
 			default:
 				q.awaitHolder(r)
 			}

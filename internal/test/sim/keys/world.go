@@ -1,4 +1,4 @@
-// Package keys simulates requests that race for idempotency keys, over one to three shards.
+// Package keys simulates requests that race for idempotency keys, over one to three shards, or across a growth.
 //
 // Two identities send each key many times, under different ids: all at once, while its holder is being forgotten, and
 // long afterwards. Participants vote no, time out, and commit against the decision. Leaders are killed or deposed, and
@@ -41,7 +41,8 @@ var (
 type options struct {
 	Shards                    int
 	FailoverUs, ArchiveLagUs  int64
-	NoPct, HangPct, HazardPct int // of participants' responses
+	NoPct, HangPct, HazardPct int   // of participants' responses
+	GrowUs                    int64 // the cluster grows at the first entry after this time; 0 means never
 }
 
 // scopedKey is an idempotency key of one identity.
@@ -56,6 +57,8 @@ type world struct {
 	requests map[txnid.ID]*request
 	pending  int
 	holders  map[scopedKey]*request
+
+	forgottenMs uint64 // the latest timestamp of any forgotten id
 }
 
 // Run runs one seed.
@@ -64,6 +67,10 @@ func Run(seed uint64, lines *sim.Lines) sim.Result {
 	w.opt = options{
 		Shards: 1 + w.IntN(3), FailoverUs: w.Every(75, 200*ms, 5*second), ArchiveLagUs: w.Every(80, ms, 2*second),
 		NoPct: w.Pct(80, 60), HangPct: w.Pct(50, 30), HazardPct: w.Pct(40, 20),
+	}
+	if sim.Grows(seed) {
+		w.opt.Shards, w.opt.GrowUs = 1, 1+w.UpTo(faultyUs/2)
+		w.opt.HazardPct += 30 // few seeds grow, and some of them must have a hazard by then
 	}
 	w.Line("%+v", w.opt)
 	return w.Run(w.run)
@@ -84,14 +91,19 @@ func (w *world) run() {
 			w.At(firstUs+delayUs, func() { w.newRequest(scopedKey{sim.Pick(w.Dice, "shop", "shop", "mall"), key}) })
 		}
 	}
-	for atUs := w.opt.FailoverUs; atUs > 0 && atUs < faultyUs; atUs += w.Around(w.opt.FailoverUs) {
-		w.At(atUs, sim.Pick(w.Dice, w.logs...).elect)
-	}
+	w.scheduleFailovers(w.logs)
 	for w.pending > 0 {
 		w.RunUntil(w.NowUs() + second)
 		if w.NowUs() > faultyUs+settleUs {
 			w.Fail("%d requests never got a final response", w.pending)
 		}
+	}
+	w.auditWatermarks()
+}
+
+func (w *world) scheduleFailovers(logs []*shardLog) {
+	for inUs := w.opt.FailoverUs; inUs > 0 && w.NowUs()+inUs < faultyUs; inUs += w.Around(w.opt.FailoverUs) {
+		w.At(inUs, sim.Pick(w.Dice, logs...).elect)
 	}
 }
 
@@ -114,6 +126,8 @@ func (w *world) audit(e *txn.Effect) {
 		w.holders[q.scopedKey] = q
 	case e.Kind == txn.EffectBeginRejected && w.holders[q.scopedKey] != nil:
 		w.Hit(rejectedByLog)
+	case e.Kind == txn.EffectForgotten:
+		w.forgottenMs = max(w.forgottenMs, e.ID.UnixMs())
 	case e.Kind == txn.EffectDecided:
 		q.committed = e.Txn.Abort == nil
 	case e.Kind == txn.EffectEnded && !q.committed && !q.hazard:

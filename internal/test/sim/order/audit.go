@@ -7,6 +7,7 @@ import (
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/test/sim"
 )
 
 // keyAudit is what the auditor knows about an order key.
@@ -50,7 +51,8 @@ func (w *world) auditDecision(t *txn.Txn) {
 	if j.onePhase && !j.localCommitted {
 		w.Fail("%s committed without its participant", j.id)
 	}
-	if j.misspelt && w.brokerReliable() && (!j.checked || w.opt.FailoverUs == 0 && !w.opt.Restore) {
+	oneLeader := w.opt.FailoverUs == 0 && !w.opt.Restore && w.Met[sim.Grew] == 0
+	if j.misspelt && w.brokerReliable() && (!j.checked || oneLeader) {
 		w.Fail("%s committed although its validation refuses", j.id)
 	}
 	if w.brokerDown {
@@ -89,6 +91,10 @@ func (w *world) auditAbort(j *job, t *txn.Txn) {
 }
 
 func (w *world) auditCall(from *replica, j *job, c *shard.Call) {
+	if c.Term < j.term && from.log.leader == from { // a participant would reject this leader's calls for ever
+		w.Fail("%s is called in term %d, after term %d", j.id, c.Term, j.term)
+	}
+	j.term = max(j.term, c.Term)
 	if c.Phase != shard.PhaseDo {
 		return
 	}
@@ -155,7 +161,7 @@ func (w *world) auditRestore() {
 	clear(w.rows)
 	w.registries = nil
 	for _, j := range w.jobs {
-		j.lost = true
+		j.lost, j.term = true, 0
 		if t := w.home(j.id).state.Get(j.id); t != nil && j.local != nil {
 			j.local.lacksReady, j.local.lacksLocks = !t.Ready(), t.Status == txn.Active
 			j.local.placedInBackup, j.local.lacksOrder = t.Ticket != 0 || t.Ready(), t.Ready() && t.AwaitsOrder()

@@ -28,6 +28,7 @@ type job struct {
 	branches  []txn.BeginBranch
 	messages  map[uint32]*message // by branch
 	timeoutMs uint32
+	term      uint64 // the highest of its calls since the latest restore
 
 	registry *txn.Service // what its locks were derived from, if it uses the declaring service
 
@@ -101,9 +102,9 @@ func (w *world) newJob() {
 }
 
 func (w *world) submit(j *job, c *txn.Begin) {
-	begin := txn.AppendBegin(nil, c)
 	w.request(j, func(token shard.Token) shard.Event {
-		return &shard.Submit{Token: token, ID: j.id, Begin: begin, Wait: shard.WaitNone}
+		c.Locks, c.Foreign = w.planLocks(j)
+		return &shard.Submit{Token: token, ID: j.id, Begin: txn.AppendBegin(nil, c), Wait: shard.WaitNone}
 	}, func(*shard.View) {})
 }
 
@@ -145,7 +146,7 @@ func (w *world) open(j *job) {
 		step.Ops = append(step.Ops, txn.EnlistOp{Payload: b.Ops[0], Action: b.Action, After: b.After})
 	}
 	if w.Chance(70) {
-		step.Locks, step.Foreign = w.lockRows(j)
+		w.lockRows(j)
 	}
 	commit := func(v *shard.View) {
 		j.localCommitted = !v.Txn.Status.Decided() && !j.localRefused && w.Chance(90)
@@ -162,6 +163,7 @@ func (w *world) open(j *job) {
 		return &shard.Submit{Token: token, ID: j.id, Begin: open, Work: shard.Interactive, Wait: shard.WaitNone}
 	}, func(*shard.View) {
 		w.request(j, func(token shard.Token) shard.Event {
+			step.Locks, step.Foreign = w.planLocks(j)
 			return &shard.Enlist{Token: token, ID: j.id, Step: 1, Enlist: txn.AppendEnlist(nil, step)}
 		}, commit)
 	})

@@ -60,21 +60,21 @@ func (w *world) submitLocal(j *job) {
 	j.add(ledger, &txn.Action{Name: "check", Kind: txn.Check})
 	c := &txn.Begin{ID: j.id, TimeoutMs: j.timeoutMs, Branches: j.branches, LocalIdleMs: 400}
 	if w.Chance(70) {
-		c.Locks, c.Foreign = w.lockRows(j)
+		w.lockRows(j)
 	}
 	j.local.row = sim.Pick(w.Dice, noRow, writesFirst, reservesFirst, reservesFirst)
 	c.OrderLater = j.local.row == reservesFirst
-	begin := txn.AppendBegin(nil, c)
 	if j.local.row == writesFirst {
-		w.lockRow(j, func() { w.requestMark(j, begin) })
+		w.lockRow(j, func() { w.requestMark(j, c) })
 	} else {
-		w.requestMark(j, begin)
+		w.requestMark(j, c)
 	}
 }
 
-func (w *world) requestMark(j *job, begin []byte) {
+func (w *world) requestMark(j *job, c *txn.Begin) {
 	w.request(j, func(token shard.Token) shard.Event {
-		return &shard.Submit{Token: token, ID: j.id, Begin: begin, Wait: shard.WaitDecided}
+		c.Locks, c.Foreign = w.planLocks(j)
+		return &shard.Submit{Token: token, ID: j.id, Begin: txn.AppendBegin(nil, c), Wait: shard.WaitDecided}
 	}, func(v *shard.View) {
 		switch {
 		case v.MarkToken == "":

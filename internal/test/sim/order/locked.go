@@ -13,10 +13,13 @@ import (
 // check write to it directly. Either way the data changes before the log has a decision.
 const ledger = "ledger"
 
-// lockRows picks the job's rows in the ledger, and returns their locks at its home and at other shards.
-func (w *world) lockRows(j *job) (here []lock.Need, elsewhere []txn.LockPart) {
+// lockRows picks the job's rows in the ledger.
+func (w *world) lockRows(j *job) { j.locked = w.Perm(4)[:1+w.IntN(2)] }
+
+// planLocks returns the locks of the job's rows at its home and at other shards. Each attempt calls it again, because the
+// cluster may have grown.
+func (w *world) planLocks(j *job) (here []lock.Need, elsewhere []txn.LockPart) {
 	var needs []lock.Need
-	j.locked = w.Perm(4)[:1+w.IntN(2)]
 	for _, row := range j.locked {
 		needs = append(needs, lock.Need{Key: ledger + "/" + strconv.Itoa(row), Mode: lock.X})
 	}
@@ -41,7 +44,7 @@ func (w *world) submitInOnePhase(j *job) {
 		j.add(ledger, nil)
 	}
 	begin := &txn.Begin{ID: j.id, TimeoutMs: j.timeoutMs, Branches: j.branches, OnePhase: true}
-	begin.Locks, begin.Foreign = w.lockRows(j)
+	w.lockRows(j)
 	w.submit(j, begin)
 }
 

@@ -31,6 +31,9 @@ type replica struct {
 
 // elect replaces the leader. The old one loses its proposals in flight, and may run on for some seconds.
 func (l *shardLog) elect() {
+	if l.dropped() {
+		return
+	}
 	w := l.w
 	if old := l.leader; old != nil {
 		l.deposed = old
@@ -70,7 +73,7 @@ func (r *replica) reply(reply *shard.Reply) {
 
 func (r *replica) commit(entry []byte) {
 	l, w := r.log, r.log.w
-	if l.leader != r {
+	if l.leader != r || l.dropped() {
 		return
 	}
 	if w.Lines != nil {
@@ -98,4 +101,5 @@ func (r *replica) commit(entry []byte) {
 		}
 	}
 	r.Flush()
+	r.growIfDue()
 }

@@ -41,6 +41,7 @@ type options struct {
 	FailoverUs, OutageUs     int64 // mean intervals; 0 means never
 	BrokerFailPct            int
 	Restore, LocalCommits    bool
+	GrowAt                   uint64 // the log index after which the cluster grows; 0 means never
 }
 
 type world struct {
@@ -80,6 +81,9 @@ func newWorld(seed uint64, lines *sim.Lines) *world {
 		LossPct: w.Pct(60, 25), DupPct: w.Pct(50, 25), LatePct: w.Pct(60, 25),
 		FailoverUs: w.Every(70, 500*ms, 6*second), OutageUs: w.Every(40, 2*second, 10*second), BrokerFailPct: w.Pct(40, 30),
 		Restore: w.Chance(35),
+	}
+	if sim.Grows(seed) {
+		w.opt.Shards, w.opt.GrowAt = 1, 10+w.Uint64N(300)
 	}
 	return w
 }
@@ -141,15 +145,15 @@ func (w *world) send(m shard.Message) {
 	if w.fault(w.opt.LossPct) {
 		return
 	}
-	incarnation := w.incarnation
+	incarnation, l := w.incarnation, w.logs[m.To]
 	for again := true; again; again = w.fault(w.opt.DupPct) {
 		delayUs := 100 + w.UpTo(2*ms)
 		if w.fault(w.opt.LatePct) {
 			delayUs += w.Around(400 * ms)
 		}
 		w.At(delayUs, func() {
-			to := w.logs[m.To].leader
-			if old := w.logs[m.To].deposed; old != nil && !old.stopped && w.Chance(30) {
+			to := l.leader
+			if old := l.deposed; old != nil && !old.stopped && w.Chance(30) {
 				to = old
 			}
 			if w.incarnation == incarnation {
@@ -165,7 +169,12 @@ func (w *world) backUp() {
 	snapshots, delayUs := make([][]byte, len(w.logs)), int64(0)
 	for _, i := range w.Perm(len(w.logs)) {
 		delayUs += w.UpTo(second)
-		w.At(delayUs, func() { snapshots[i] = snapshot(w.logs[i].state) })
+		w.At(delayUs, func() {
+			for _, l := range w.logs[len(snapshots):] { // the cluster has grown before its only shard was captured
+				snapshots = append(snapshots, snapshot(l.state))
+			}
+			snapshots[i] = snapshot(w.logs[i].state)
+		})
 	}
 	w.At(delayUs+w.UpTo(2*second), func() { w.restore(snapshots) })
 }
@@ -178,6 +187,7 @@ func (w *world) restore(snapshots [][]byte) {
 	if err != nil {
 		w.Fail("restore: %v", err)
 	}
+	w.dropShardsBeyond(len(snapshots))
 	for i, l := range w.logs {
 		l.state, l.leader.stopped = w.decode(uint32(i), snapshots[i]), true
 		if len(l.state.ForeignQueuePlaces()) > 0 {

@@ -388,3 +388,6 @@ func (w *World) Calm() bool { return w.calm }
 
 // Options returns the run's options, including the number of shards that the seed chose.
 func (w *World) Options() Options { return w.opt }
+
+// SetShards changes the number of shards for which the clients' requests are planned.
+func (w *World) SetShards(shards int) { w.opt.Shards = shards }
