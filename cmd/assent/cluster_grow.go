@@ -87,16 +87,19 @@ func (c *clusterGrowCmd) request(ctx context.Context, std *streams, dryRun bool)
 	flags := c.clientFlags
 	flags.Wait = max(flags.Wait, min(minGrowRequestWait, c.Within))
 	body := rest.GrowBody{Shards: c.Shards, DryRun: dryRun}
-	begun, contacted := time.Now(), !dryRun
+	begun, contacted, attempts := time.Now(), !dryRun, 0
 	err = c.poll(ctx, std, func() (waitsFor string, err error) {
 		response, err = flags.client().withReason(c.Reason).do(ctx, http.MethodPost, clusterPath+":grow", body)
 		refused, responded := errors.AsType[*rejection](err)
 		contacted = contacted || responded
+		attempts++
 		switch {
 		case responded && (refused.Status == http.StatusNotFound || refused.Status == http.StatusMethodNotAllowed):
 			return "", &exitError{exitRefused, errors.New("the node runs a version that cannot grow: upgrade every node of the cluster first")}
 		case responded && (refused.retryable() || refused.Reason == string(reason.OutcomeUnknown)):
 			return refused.Message, nil
+		case responded && refused.concernsCaller() && !dryRun && attempts > 1:
+			return "", &exitError{exitUnknown, fmt.Errorf("%w\n  an earlier attempt may have begun the growth", refused)}
 		case errors.As(err, new(*unreachableError)) && (contacted || time.Since(begun) < min(firstContactWait, c.Within)):
 			return "no node responds", nil
 		}
@@ -139,7 +142,7 @@ func (c *clusterGrowCmd) poll(ctx context.Context, std *streams, attempt func() 
 			return err
 		}
 		if ctx.Err() != nil || time.Now().After(until) {
-			return &exitError{exitUnknown, fmt.Errorf("stopped waiting: %s\n  see assent status and the nodes' logs, then repeat the command", waitsFor)}
+			return &exitError{exitUnknown, fmt.Errorf("stopped waiting: %s\n  see assent status, then repeat the command", waitsFor)}
 		}
 		if waitsFor != shown {
 			fmt.Fprintln(std.err, "waiting:", waitsFor)

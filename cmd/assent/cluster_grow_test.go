@@ -45,6 +45,10 @@ func TestClusterGrowCommand(t *testing.T) {
 			flags: "--yes -o json", responses: []response{checked, unknown, noNode, growing, led},
 			requests: []string{check, grow, grow, grow, status}, out: `{"shards":2,"state":"grown"}`,
 		},
+		"token expires after a lost response": {
+			flags: "--yes", responses: []response{checked, unknown, {401, refusedBy("UNAUTHENTICATED", "")}},
+			requests: []string{check, grow, grow}, code: exitUnknown, err: "may have begun",
+		},
 		"repeated during the restart": {
 			responses: []response{starting, growing, old, noNode, electing, led},
 			requests:  []string{check, check, status, status, status, status}, out: done, err: "1 of 2 shards",
