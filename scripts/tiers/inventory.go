@@ -35,6 +35,9 @@ type test struct {
 	slowRace  bool // it has the directive //tiers:slowrace
 }
 
+// skippedDirs have no tests. The SDKs' builds may be changing some of them.
+var skippedDirs = []string{"testdata", "node_modules", "target"}
+
 // inventory returns the tests below root that are built on this operating system. It fails if no tier builds
 // some test file on any of the systems that we test.
 func inventory(root, goos string) (tests []test, err error) {
@@ -42,7 +45,7 @@ func inventory(root, goos string) (tests []test, err error) {
 		switch name := d.Name(); {
 		case err != nil:
 			return err
-		case d.IsDir() && file != root && (name[0] == '.' || name == "testdata" || name == "node_modules" || file == filepath.Join(root, "bin")):
+		case d.IsDir() && file != root && (name[0] == '.' || slices.Contains(skippedDirs, name) || file == filepath.Join(root, "bin")):
 			return filepath.SkipDir
 		case !strings.HasSuffix(name, "_test.go"):
 			return nil

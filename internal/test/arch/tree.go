@@ -42,7 +42,7 @@ type File struct {
 	AST       *ast.File
 }
 
-// Parse reads every package below root, except testdata and hidden directories.
+// Parse reads every package below root, except testdata, hidden directories and what the SDKs' builds write.
 func Parse(root string) (*Tree, error) {
 	t := &Tree{Fset: token.NewFileSet(), Dirs: map[string][]*File{}}
 	err := filepath.WalkDir(root, func(name string, entry fs.DirEntry, err error) error {
@@ -51,7 +51,7 @@ func Parse(root string) (*Tree, error) {
 		}
 		base := entry.Name()
 		if entry.IsDir() && name != root &&
-			(base == "testdata" || base == "vendor" || base == "node_modules" || base[0] == '.' || base[0] == '_') {
+			(base == "testdata" || base == "vendor" || base == "node_modules" || base == "target" || base[0] == '.' || base[0] == '_') {
 			return filepath.SkipDir
 		}
 		if entry.IsDir() || !strings.HasSuffix(base, ".go") || base[0] == '.' || base[0] == '_' {

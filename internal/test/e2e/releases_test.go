@@ -115,6 +115,8 @@ func releaseSource(commit, dir string) (overlay string, err error) {
 			return err
 		case d.IsDir() && path != root && (strings.HasPrefix(d.Name(), ".") || d.Name() == "testdata"):
 			return filepath.SkipDir
+		case d.IsDir() && (d.Name() == "node_modules" || d.Name() == "target"): // the SDKs' builds may be changing these
+			return filepath.SkipDir
 		case strings.HasSuffix(path, ".go"):
 			replace[path] = "" // as if it were not there
 		}
