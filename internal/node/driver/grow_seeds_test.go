@@ -13,6 +13,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/node/replog"
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/test/support/bubble"
 	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
@@ -67,7 +68,7 @@ func TestGrowStaysInTheLogUntilEveryShardHasHadALeader(t *testing.T) {
 // The hash and GROW arrive in one batch, so the verdict comes after the split.
 func TestDivergedReplicaHandsOverNoSeeds(t *testing.T) {
 	for _, peers := range []driver.Peers{silentPeers{}, nil} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			d := followerAfter(t, driver.Config{Peers: peers}, txn.AppendVerify(nil), txn.AppendHash(nil, 2, [32]byte{1}), growToThree)
 			synctest.Wait()
 			restarts := false

@@ -118,6 +118,8 @@ var RawInputs = map[string]string{
 	"examples/conformance/client":                 "variables that the conformance suite sets",
 	"examples/conformance/participant":            "variables that the conformance suite sets",
 
+	"cmd/assent.serveCmd.newRestarter": "passes the environment to the next process",
+
 	"cmd/assent.endsMidLine":        "the last byte of an export",
 	"cmd/assent.syncDirectory":      "opens a directory",
 	"cmd/assent.restoreCmd.Run":     "a backup is binary",
