@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -43,6 +44,9 @@ func (c *serveCmd) startReport(parsed *kong.Context) (startReport, error) {
 		values[flag.Name] = flag.Target.Interface()
 	}
 	delete(values, "check-start")
+	for _, s := range c.Agents {
+		values["dsn-file of "+s.Service] = s.MaskedFileDSN() // a running agent follows only the file's password
+	}
 	report := startReport{Version: fmt.Sprintf("%s (record level %d)", version(), txn.Level), Settings: map[string][]byte{}}
 	for name, value := range values {
 		hash := sha256.New()
@@ -113,6 +117,8 @@ func (r *restarter) check(ctx context.Context, cfg *node.Config) error {
 	}
 	line, _, _ := bytes.Cut(bytes.TrimPrefix(problem.Bytes(), []byte("assent: ")), []byte("\n"))
 	switch {
+	case err != nil && ctx.Err() != nil:
+		return errors.New("reading its files did not finish in time: allow the request more time, and replace any pipe with a file")
 	case err != nil && bytes.Contains(line, []byte("--check-start")):
 		return fmt.Errorf("%s has been replaced by an older version", r.binary)
 	case err != nil && len(line) > 0:

@@ -35,6 +35,16 @@ func TestCheckStartReadsTheFilesAndOpensNothing(t *testing.T) {
 	if _, changed, _ := check(strings.Replace(all, "/db", "/other", 1)); changed == first {
 		t.Error("the report does not show an agent's new DSN")
 	}
+	withDSNFile := func(dsn string) string {
+		name := filepath.Join(dir, "dsn")
+		testkit.NoError(t, os.WriteFile(name, []byte(dsn), 0o600))
+		_, report, _ := check("agents:\n  - postgres: {service: db, dsn-file: " + name + "}")
+		return report
+	}
+	started := withDSNFile("postgres://app:one@127.0.0.1:1/db")
+	if withDSNFile("postgres://app:two@127.0.0.1:1/db") != started || withDSNFile("postgres://app:one@127.0.0.1:1/other") == started {
+		t.Error("the report must show another database in a DSN's file, but not a rotated password")
+	}
 	for _, settings := range []string{
 		"identities: absent",
 		"tls-cert: absent\ntls-key: absent",

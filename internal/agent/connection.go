@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
 	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -61,6 +62,22 @@ func (c *Connection) ReadDSN() (string, error) {
 		return "", fmt.Errorf("--dsn-file: %s contains no DSN: the file must contain only the DSN", c.DSNFile)
 	}
 	return strings.Join(lines, "\n"), nil
+}
+
+// MaskedFileDSN returns the DSN that --dsn-file has now, without its credentials, or "" if there is no such file.
+func (s *Settings) MaskedFileDSN() string {
+	if connection, ok := s.Database.(interface{ maskedFileDSN() string }); ok {
+		return connection.maskedFileDSN()
+	}
+	return ""
+}
+
+func (c *Connection) maskedFileDSN() string {
+	if info, err := os.Stat(c.DSNFile); err != nil || !info.Mode().IsRegular() { // a pipe can be read only once
+		return ""
+	}
+	dsn, _ := c.ReadDSN() // Opener.Validate reports an unusable file
+	return input.Masked(CleanDSN(dsn))
 }
 
 // certificateCollectors returns gauges of the expiry of --dsn-cert. Only the database sees that certificate, so no

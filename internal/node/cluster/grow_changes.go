@@ -40,7 +40,22 @@ func growthChanges(shards uint32, services []wire.Service, nodes []growthReport)
 		"lock_partitions takes effect, so a lock on the whole service is taken in several shards.")
 	forAll("registration", "To change a service's capabilities, isolation or lock_partitions, you must first remove the service.")
 	forAll("memory_share", fmt.Sprintf("When memory is low, a service's backlog in one shard gets 1/%d of its present share.", shards))
-	forAll("shard_limits", "The limits on open transactions, outboxes and retained outcomes apply to each shard, so memory use can rise.")
+	forAll("shard_limits", "The limits on open transactions, outboxes and retained outcomes apply to each shard. "+
+		"So nodes can use more memory and disk space, and participants can keep more records.")
+	if keysMayFillMemory(shards, nodes) {
+		forAll("no_history", fmt.Sprintf("Without a history, idempotency keys may fill a node's memory, and new work is then rejected. "+
+			"Enable --history on every node first, or divide --transactions-retained by %d afterwards.", shards))
+	}
 	forAll("cleanup", "While any shard has no leader, participants keep their old records.")
 	return list
+}
+
+// keysMayFillMemory reports whether the shards' outcomes could exceed a node's budget. Unless all nodes have a history,
+// outcomes with idempotency keys cannot be dropped to make room.
+func keysMayFillMemory(shards uint32, nodes []growthReport) bool {
+	lacksHistory := func(n growthReport) bool { return n.NoHistory }
+	isTooSmall := func(n growthReport) bool {
+		return n.Memory.Budget > 0 && int64(shards)*n.Memory.Use.Retained > n.Memory.Budget
+	}
+	return slices.ContainsFunc(nodes, lacksHistory) && slices.ContainsFunc(nodes, isTooSmall)
 }

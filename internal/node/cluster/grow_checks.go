@@ -22,6 +22,7 @@ const (
 	workCopiesInMemory = 3
 	// A disk needs room for the state three times: the snapshot before GROW, the seeds, and the shards' next snapshots.
 	stateCopiesOnDisk = 3
+	snapshotsPerShard = 2
 
 	growthPollInterval = 20 * time.Millisecond
 	statusHint         = "see assent status, then try again"
@@ -29,10 +30,21 @@ const (
 
 // growthReport is the response of a node that has passed its own checks.
 type growthReport struct {
-	Member string      `json:"member"`
-	Memory wire.Memory `json:"memory"`
-	Disk   wire.Disk   `json:"disk"`
-	Agents []string    `json:"agents,omitempty"` // the services whose agents run inside the node
+	Member    string      `json:"member"`
+	Memory    wire.Memory `json:"memory"`
+	Disk      wire.Disk   `json:"disk"`
+	Agents    []string    `json:"agents,omitempty"` // the services whose agents run inside the node
+	NoHistory bool        `json:"no_history,omitempty"`
+
+	ReservedBytes uint64 `json:"reserved_bytes"` // the free disk space that the new shards must leave
+	LogBytes      uint64 `json:"log_bytes"`      // how large the log of one shard gets between two snapshots
+}
+
+// diskNeeded returns the free space that the node needs during and after a growth. Each new shard gets a log of its own,
+// and may come to retain as many outcomes as the single shard.
+func (n *growthReport) diskNeeded(shards uint32, seedBytes uint64) uint64 {
+	outcomes := min(seedBytes, uint64(n.Memory.Use.Retained))
+	return n.ReservedBytes + stateCopiesOnDisk*seedBytes + uint64(shards-1)*(n.LogBytes+snapshotsPerShard*outcomes)
 }
 
 // lockCopyRoom returns how many bytes the copies of the lock table may take on the node. The split shares outcomes
@@ -58,7 +70,14 @@ func (c *Cluster) checkGrowth(ctx context.Context, r *running, shards uint32) (g
 	if nodes, err = callAllForGrowth(ctx, c, growCheckCall, r.log.Group(0).Stats().AppliedIndex); err != nil {
 		return grow, nil, err
 	}
-	grow.MaxCopyBytes, err = checkRoom(nodes, func(maxCopyBytes uint64) (uint64, error) {
+	v, err := c.OwnVitals()
+	if err == nil {
+		err = checkOperationsFiles(nodes, v.UnusableOperations)
+	}
+	if err != nil {
+		return grow, nil, err
+	}
+	grow.MaxCopyBytes, err = checkRoom(shards, nodes, func(maxCopyBytes uint64) (uint64, error) {
 		trial := grow
 		trial.MaxCopyBytes = maxCopyBytes
 		return r.driver.TryGrow(ctx, trial)
@@ -66,9 +85,23 @@ func (c *Cluster) checkGrowth(ctx context.Context, r *running, shards uint32) (g
 	return grow, nodes, err
 }
 
-// checkRoom runs split within the memory of the smallest node, and checks that every disk has room for the seeds.
+// checkOperationsFiles finds an agent inside a node that works only because it still runs its previous file. The
+// node's own check does not ask the database, so it misses a file that needs a migration.
+func checkOperationsFiles(nodes []growthReport, unusable []wire.DisabledOperations) error {
+	for _, file := range unusable {
+		for _, n := range nodes {
+			if slices.Contains(n.Agents, file.Service) {
+				return cannotGrow("restart", n.Member, statusHint,
+					"would restart its agent of %s, whose operations file is unusable: %s", file.Service, file.Error)
+			}
+		}
+	}
+	return nil
+}
+
+// checkRoom runs split within the memory of the smallest node, and checks that every disk has room for the shards.
 // It returns the bound on the copies of the lock table.
-func checkRoom(nodes []growthReport, split func(maxCopyBytes uint64) (seedBytes uint64, err error)) (uint64, error) {
+func checkRoom(shards uint32, nodes []growthReport, split func(maxCopyBytes uint64) (seedBytes uint64, err error)) (uint64, error) {
 	const memoryHint = "let the backlog shrink, or give the node more memory"
 	smallest := slices.MinFunc(nodes, func(a, b growthReport) int { return cmp.Compare(a.lockCopyRoom(), b.lockCopyRoom()) })
 	room := smallest.lockCopyRoom()
@@ -86,7 +119,7 @@ func checkRoom(nodes []growthReport, split func(maxCopyBytes uint64) (seedBytes 
 		return 0, err
 	}
 	for _, n := range nodes {
-		if need := n.Disk.MinFree + stateCopiesOnDisk*seedBytes; n.Disk.Size > 0 && n.Disk.Free < need {
+		if need := n.diskNeeded(shards, seedBytes); n.Disk.Size > 0 && n.Disk.Free < need {
 			return 0, cannotGrow("disk", n.Member, "free some space, or enlarge the disk",
 				"has %d MiB of free disk space, and needs %d MiB", n.Disk.Free>>20, need>>20+1)
 		}
@@ -155,7 +188,7 @@ func (c *Cluster) replicasAreMoving(r *running) bool {
 }
 
 // doGrowCheck checks what only this node can know. applied is the leader's position in the log.
-func (c *Cluster) doGrowCheck(ctx context.Context, _ *driver.Driver, applied uint64) (growthReport, error) {
+func (c *Cluster) doGrowCheck(ctx context.Context, d *driver.Driver, applied uint64) (growthReport, error) {
 	self := c.self.Member
 	if err := c.checkRestart(ctx); err != nil {
 		return growthReport{}, cannotGrow("restart", self, "every node restarts itself with its current binary and settings",
@@ -172,14 +205,21 @@ func (c *Cluster) doGrowCheck(ctx context.Context, _ *driver.Driver, applied uin
 	if err != nil {
 		return growthReport{}, err
 	}
-	return growthReportOf(&v)
+	report, err := growthReportOf(&v)
+	flushBytes, logBytes := c.running.Load().log.DiskUse()
+	report.ReservedBytes, report.LogBytes = v.Disk.MinFree+flushBytes, logBytes
+	// All nodes grow together. If they deleted history to make room, its idempotency keys would be lost for good.
+	if history := d.History(); history != nil {
+		report.ReservedBytes = history.FreeSpaceNeeded() + flushBytes
+	}
+	return report, err
 }
 
 // growthReportOf checks a node's history, and returns the vitals that the leader needs. A gap that no node can refill is
 // accepted: it would block the growth for good, and the growth does not widen it.
 func growthReportOf(v *wire.Vitals) (growthReport, error) {
 	const hint = "see assent history status, then try again"
-	report := growthReport{Member: v.Member, Memory: v.Memory, Disk: v.Disk}
+	report := growthReport{Member: v.Member, Memory: v.Memory, Disk: v.Disk, NoHistory: v.History.Off}
 	if v.History.Failure != "" {
 		return report, cannotGrow("history", v.Member, hint, "cannot write its history: %s", v.History.Failure)
 	}

@@ -24,6 +24,12 @@ func TestGrowthNeedsRoomOnEveryNode(t *testing.T) {
 	backlog := func(bytes int64) wire.Memory {
 		return wire.Memory{Budget: 1000, Use: wire.MemoryUse{Outbox: bytes, Retained: 750 - bytes}}
 	}
+	const diskNeeded = 50 + 3*seeds + 3*(20+2*4)
+	disk := func(free uint64) growthReport {
+		return growthReport{
+			Disk: wire.Disk{Size: 1000, Free: free}, ReservedBytes: 50, LogBytes: 20, Memory: wire.Memory{Use: wire.MemoryUse{Retained: 4}},
+		}
+	}
 	for name, tc := range map[string]struct {
 		node     growthReport
 		splitErr error
@@ -35,12 +41,12 @@ func TestGrowthNeedsRoomOnEveryNode(t *testing.T) {
 		"the locks just fit":   {node: growthReport{Memory: backlog(300)}, bound: 1000 - 3*300},
 		"the locks do not fit": {node: growthReport{Memory: backlog(301)}, want: "memory/n2"},
 		"a large backlog":      {node: growthReport{Memory: backlog(400)}, want: "memory/n2"},
-		"the seeds just fit":   {node: growthReport{Disk: wire.Disk{Size: 100, MinFree: 50, Free: 50 + 3*seeds}}, bound: maxLockCopyBytes},
-		"the seeds do not fit": {node: growthReport{Disk: wire.Disk{Size: 100, MinFree: 50, Free: 49 + 3*seeds}}, want: "disk/n2"},
+		"the seeds just fit":   {node: disk(diskNeeded), bound: maxLockCopyBytes},
+		"the seeds do not fit": {node: disk(diskNeeded - 1), want: "disk/n2"},
 		"the split fails":      {splitErr: errors.New("shard 1: corrupt"), want: "split/"},
 	} {
 		tc.node.Member = "n2@2"
-		bound, err := checkRoom([]growthReport{{Member: "n1@1"}, tc.node}, func(bound uint64) (uint64, error) {
+		bound, err := checkRoom(4, []growthReport{{Member: "n1@1"}, tc.node}, func(bound uint64) (uint64, error) {
 			if bound < lockCopies {
 				return 0, cannotGrow("memory", "", "", "too many locks")
 			}
@@ -93,5 +99,27 @@ func TestGrowthListsTheAffectedServices(t *testing.T) {
 	alone := growthChanges(6, services[:1], []growthReport{{}})
 	if alone[0].Kind != "one_node" || slices.ContainsFunc(alone, func(c wire.GrowthChange) bool { return len(c.Services) > 0 }) {
 		t.Errorf("on one node: got %+v, want a warning and no affected service", alone)
+	}
+}
+
+func TestGrowthNeedsTheOperationsFilesOfAgentsInNodes(t *testing.T) {
+	nodes := []growthReport{{Member: "n1@1"}, {Member: "n2@2", Agents: []string{"inside"}}}
+	for service, want := range map[string]string{"inside": "restart/n2", "separate": ""} {
+		if err := checkOperationsFiles(nodes, []wire.DisabledOperations{{Service: service}}); causeAndNode(err) != want {
+			t.Errorf("%s: got %v, want %q", service, err, want)
+		}
+	}
+}
+
+func TestGrowthWarnsIfKeysMayFillTheMemory(t *testing.T) {
+	small := growthReport{Memory: wire.Memory{Budget: 100, Use: wire.MemoryUse{Retained: 25}}}
+	for _, tc := range []struct {
+		shards          uint32
+		noHistory, want bool
+	}{{5, true, true}, {4, true, false}, {5, false, false}} {
+		changes := growthChanges(tc.shards, nil, []growthReport{small, {NoHistory: tc.noHistory}})
+		if got := slices.ContainsFunc(changes, func(c wire.GrowthChange) bool { return c.Kind == "no_history" }); got != tc.want {
+			t.Errorf("%+v: got %+v", tc, changes)
+		}
 	}
 }

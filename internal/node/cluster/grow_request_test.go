@@ -5,11 +5,13 @@ package cluster_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/protocol/reason"
@@ -107,6 +109,33 @@ func TestGrowRequestNamesWhatPreventsIt(t *testing.T) {
 
 	n3.stop()
 	w.awaitCannotGrow(at, "down/n3")
+}
+
+// A history deletes records, and with them idempotency keys, long before the disk is down to --min-free-space.
+func TestGrowRequestLeavesRoomForTheHistory(t *testing.T) {
+	t.Parallel()
+	const minFreeMiB, logMiB = 256, 1 << 30 // no disk has room for such a log, so the rejection says what is needed
+	w := newWorld(t, 1)
+	w.add("n1").change = func(c *node.Config) {
+		c.Cluster.CheckRestart = func(context.Context) error { return nil }
+		c.History.MaxAge, c.Log.MinFreeBytes, c.Log.SnapshotAfterBytes = time.Hour, minFreeMiB<<20, logMiB<<20
+	}
+	w.startAll()
+	var free, needed int64
+	testkit.Eventually(t, func() error {
+		_, rejection := w.members[0].GrowCluster(t.Context(), wire.GrowRequest{Shards: 3, DryRun: true})
+		if rejection == nil {
+			t.Fatal("the check has passed")
+		}
+		const format = "node n1 has %d MiB of free disk space, and needs %d MiB"
+		if _, err := fmt.Sscanf(wire.ReasonOf(rejection).Message, format, &free, &needed); err != nil {
+			return rejection
+		}
+		return nil
+	})
+	if reserved := needed - 2*logMiB; reserved < 2*minFreeMiB {
+		t.Errorf("%d MiB would stay free beside the two new logs, but the history yields below %d", reserved, 2*minFreeMiB)
+	}
 }
 
 func TestGrowRequestRejectsADivergedNode(t *testing.T) {

@@ -21,6 +21,9 @@ const (
 // reserve returns the free space that the archive leaves, so that it yields before transactions are rejected.
 func (s *Store) reserve() uint64 { return s.cfg.MinFree + min(max(s.cfg.MinFree, 16<<20), 1<<30) }
 
+// FreeSpaceNeeded returns the free space with which the archive deletes nothing early, and refills its gaps.
+func (s *Store) FreeSpaceNeeded() uint64 { return s.reserve() + refillRoom }
+
 // maintain applies the limits, and finds out whether a failure has passed.
 func (s *Store) maintain() {
 	s.checkDamaged()
@@ -203,6 +206,6 @@ func (s *Store) yieldSpace() {
 		if full && !h.full {
 			s.cfg.Logger.Warn("the disk is nearly full, so this node keeps no history until space is freed", "free", free, "needed", s.reserve())
 		}
-		h.full, h.tight = full, free < s.reserve()+refillRoom
+		h.full, h.tight = full, free < s.FreeSpaceNeeded()
 	})
 }

@@ -36,6 +36,11 @@ func (l *Log) PrepareRestart() error {
 	return l.db.flush()
 }
 
+// DiskUse returns about how many bytes a flush of the database writes, and how many each group appends between two snapshots.
+func (l *Log) DiskUse() (flush, perGroup uint64) {
+	return l.cfg.MemTableBytes, uint64(l.cfg.SnapshotAfterBytes)
+}
+
 // CheckIdentity returns an error unless the path dir still leads to this log's identity.
 func (l *Log) CheckIdentity(dir string) error {
 	content, err := readFile(l.disk.FS, l.disk.PathJoin(dir, identityName), 64<<10)
