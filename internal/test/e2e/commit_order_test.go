@@ -4,6 +4,7 @@ package e2e
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"database/sql"
 	"encoding/json"
@@ -39,7 +40,7 @@ type rowChange func(c *changedRows, ctx context.Context, id string, customer int
 
 func openChangedRows(t *testing.T, cfg shop.Config, broker *shop.Kind) *changedRows {
 	c := &changedRows{t: t}
-	cfg.Dir, cfg.Shards = t.TempDir(), 3
+	cfg.Dir, cfg.Shards = t.TempDir(), cmp.Or(cfg.Shards, 3)
 	for _, kind := range []*shop.Kind{shop.PostgreSQL, broker} {
 		part, err := kind.New(t.Context(), localserver.Options{Location: serverLocation(t, kind)})
 		testkit.NoError(c.t, err)

@@ -98,8 +98,8 @@ func cartOperations(id string) []any {
 	return ops
 }
 
-// crashUnder kills the agents, the node and the database under a load, and then promotes a standby.
-func (s *heldShop) crashUnder(ctx context.Context, load *ledger.Load, agents []*child, whileNodeIsDown func()) {
+// under calls f while a load runs. proceed waits for further commits.
+func (s *heldShop) under(ctx context.Context, load *ledger.Load, f func(proceed func())) {
 	t := s.t
 	running, stop := context.WithCancel(ctx)
 	defer stop()
@@ -110,27 +110,35 @@ func (s *heldShop) crashUnder(ctx context.Context, load *ledger.Load, agents []*
 			reach(ctx, t, load, load.Committed.Load()+load.Aborted.Load()+1, done)
 		}
 	}
-	for _, agent := range slices.Concat(agents, agents) {
-		proceed()
-		agent.kill()
-		agent.start(t, build(t))
-	}
-	proceed()
-	s.node.Kill()
-	whileNodeIsDown()
-	testkit.NoError(t, s.node.Start(ctx))
-	proceed()
-	s.crash()
-	s.restart()
-	proceed()
-	_, promote := s.replicate(true)
-	proceed()
-	s.crash()
-	promote()
-	proceed()
+	f(proceed)
 	stop()
 	testkit.NoError(t, <-done)
 	testkit.NoError(t, s.node.Settled(ctx))
+}
+
+// crashUnder kills the agents, the node and the database under a load, and then promotes a standby.
+func (s *heldShop) crashUnder(ctx context.Context, load *ledger.Load, agents []*child, whileNodeIsDown func()) {
+	t := s.t
+	s.under(ctx, load, func(proceed func()) {
+		for _, agent := range slices.Concat(agents, agents) {
+			proceed()
+			agent.kill()
+			agent.start(t, build(t))
+		}
+		proceed()
+		s.node.Kill()
+		whileNodeIsDown()
+		testkit.NoError(t, s.node.Start(ctx))
+		proceed()
+		s.crash()
+		s.restart()
+		proceed()
+		_, promote := s.replicate(true)
+		proceed()
+		s.crash()
+		promote()
+		proceed()
+	})
 }
 
 func TestHoldsAddUpDespiteCrashes(t *testing.T) {
@@ -139,30 +147,38 @@ func TestHoldsAddUpDespiteCrashes(t *testing.T) {
 		agents := []*child{s.start("stock"), s.start("stock")}
 		s.start("payments")
 		registered(ctx, t, s.node, []string{"stock", "payments"})
-		var keeps sync.Map
-		load := &ledger.Load{Coordinator: s.node.URL, Clients: 12, Operations: func(id string) []any {
-			ops := cartOperations(id)
-			keeps.Store(id, strings.Contains(fmt.Sprint(ops), "order.keep"))
-			return ops
-		}}
-		s.crashUnder(ctx, load, agents, func() {
-			awaitText(ctx, t, "[0]", func() string {
-				return fmt.Sprint(s.query("SELECT count(*) FROM " + s.holds + " WHERE used_by IS NULL"))
+		s.auditCarts(ctx, func(load *ledger.Load) {
+			s.crashUnder(ctx, load, agents, func() {
+				awaitText(ctx, t, "[0]", func() string {
+					return fmt.Sprint(s.query("SELECT count(*) FROM " + s.holds + " WHERE used_by IS NULL"))
+				})
 			})
 		})
-		s.awaitNoHolds(ctx)
-
-		if free, sold := s.number("SELECT sum(stock) FROM item"), s.number("SELECT sum(amount) FROM sale"); free+sold != heldItems*heldStock {
-			t.Errorf("%d free and %d sold do not add up to %d", free, sold, heldItems*heldStock)
-		}
-		sales := setOf(s.query("SELECT id FROM sale"))
-		for id, outcome := range load.Told() {
-			if keep, _ := keeps.Load(id); sales[id] != (keep == true && strings.HasPrefix(outcome, "commit")) {
-				t.Errorf("%s is %s; it is a keep: %v, and has a sale: %t", id, outcome, keep, sales[id])
-			}
-		}
-		t.Logf("%d commits, of which %d are sales, and %d aborts", load.Committed.Load(), len(sales), load.Aborted.Load())
 	})
+}
+
+// auditCarts lets run drive a load of carts, and checks the stock and the sales afterwards.
+func (s *heldShop) auditCarts(ctx context.Context, run func(*ledger.Load)) {
+	t := s.t
+	var keeps sync.Map
+	load := &ledger.Load{Coordinator: s.node.URL, Clients: 12, Operations: func(id string) []any {
+		ops := cartOperations(id)
+		keeps.Store(id, strings.Contains(fmt.Sprint(ops), "order.keep"))
+		return ops
+	}}
+	run(load)
+	s.awaitNoHolds(ctx)
+
+	if free, sold := s.number("SELECT sum(stock) FROM item"), s.number("SELECT sum(amount) FROM sale"); free+sold != heldItems*heldStock {
+		t.Errorf("%d free and %d sold do not add up to %d", free, sold, heldItems*heldStock)
+	}
+	sales := setOf(s.query("SELECT id FROM sale"))
+	for id, outcome := range load.Told() {
+		if keep, _ := keeps.Load(id); sales[id] != (keep == true && strings.HasPrefix(outcome, "commit")) {
+			t.Errorf("%s is %s; it is a keep: %v, and has a sale: %t", id, outcome, keep, sales[id])
+		}
+	}
+	t.Logf("%d commits, of which %d are sales, and %d aborts", load.Committed.Load(), len(sales), load.Aborted.Load())
 }
 
 // TestHoldsAreEndedByAnOlderAgent rolls an agent back while a keep and a change of the amount are undecided.

@@ -51,7 +51,7 @@ func TestLocalCommitsStayAtomicUnderFaults(t *testing.T) {
 		t.Run(kind, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 			defer cancel()
-			s := startDecidingShop(ctx, t, kind)
+			s := startDecidingShop(ctx, t, kind, 2)
 			link, promote := s.orders.replicate(true)
 			stopLoad := s.startLoad(ctx)
 			defer stopLoad()
@@ -85,9 +85,9 @@ func TestLocalCommitsStayAtomicUnderFaults(t *testing.T) {
 	}
 }
 
-func startDecidingShop(ctx context.Context, t *testing.T, kind string) *decidingShop {
+func startDecidingShop(ctx context.Context, t *testing.T, kind string, shards int) *decidingShop {
 	const stock = "max_prepared_transactions = 0"
-	s := &decidingShop{cluster: newCluster(t, 2), mailed: map[string]bool{}, outcomes: map[string]string{}}
+	s := &decidingShop{cluster: newCluster(t, shards), mailed: map[string]bool{}, outcomes: map[string]string{}}
 	s.payments = replicatedPostgreSQLWith(ctx, t, stock)
 	if kind == "mysql" {
 		s.orders, s.driver = replicatedMySQL(ctx, t), "mysql"

@@ -1,0 +1,117 @@
+//go:build deep
+
+package e2e
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
+	"github.com/assent-tx/assent/internal/testbed/serveproc"
+)
+
+func (g *growth) startNode(name string, flags ...string) *serveproc.Process {
+	n := serve(g.ctx, g.t, g.binary, filepath.Join(g.dir, name), append(flags, "--node", name)...)
+	n.Name = name
+	return n
+}
+
+func TestGrowAStandaloneNode(t *testing.T) {
+	t.Parallel()
+	g := newGrowth(t)
+	g.Nodes = []*serveproc.Process{g.startNode("alone", "--shards", "1", "--retention", "1s")}
+	g.open().underOpenWork(func() {
+		g.grow()
+		g.Close()
+		g.launchStopped()
+	})
+}
+
+// The new node has the founders' flags. It must lead a new shard, and find the keys that were archived before the growth.
+func TestGrowAndThenJoin(t *testing.T) {
+	t.Parallel()
+	g := newGrowth(t, "--retention", "1s").open()
+	g.underOpenWork(func() {
+		g.grow()
+		joined := g.startNode("n4", "--shards", "1", "--retention", "1s", "--peer", porttest.Address(t), "--join", g.members(g.ctx)[0].Peer)
+		g.operator().await("cluster remove n3"+g.clientFlags(), 0)
+		g.Nodes[2].Kill()
+		g.Nodes[2] = joined
+		g.transfer(1, joined)
+	})
+}
+
+// buildWithoutGrowth returns the binary of 0.11.0, the last release that cannot grow.
+func buildWithoutGrowth(t *testing.T) string {
+	return must(t, releases[slices.IndexFunc(releases, func(r *release) bool { return r.commit == "776d22f6" })].assent)
+}
+
+// The open work and the history come from the older release. A single node of that release prevents the growth.
+func TestGrowOnlyAfterUpgrade(t *testing.T) {
+	t.Parallel()
+	older := buildWithoutGrowth(t)
+	g := newGrowth(t, "--retention", "1s")
+	for _, n := range g.Nodes {
+		n.Use(older)
+	}
+	upgrade := func(n *serveproc.Process) {
+		n.Terminate()
+		n.Use(g.binary)
+		testkit.NoError(t, n.Start(g.ctx, hashChecks))
+	}
+	g.open().underOpenWork(func() {
+		upgrade(g.Nodes[0])
+		upgrade(g.Nodes[1])
+		for _, leader := range g.Nodes[1:] {
+			g.transfer(0, leader)
+			g.operator().await("cluster grow --yes --shards 2 --url "+g.Nodes[0].URL, 4, "CANNOT_GROW", "upgrade")
+		}
+		upgrade(g.Nodes[2])
+		g.grow()
+	})
+}
+
+func TestGrowWithTLSAndAuthentication(t *testing.T) {
+	t.Parallel()
+	g := newGrowth(t, "--retention", "1s")
+	g.protect(g.ctx, "admin")
+	g.newToken(g.ctx, "clerk", "submit")
+	g.open().underOpenWork(func() {
+		g.operator().await("cluster grow --yes --shards 2"+g.clientFlags()+" --token-file "+g.tokenFile("clerk"), 4, "PERMISSION_DENIED")
+		g.grow()
+	})
+	g.operator().await("audit"+g.clientFlags(), 0, "shop grow")
+}
+
+// After the growth, several leaders deliver a backlog. Together they must keep to the service's rate.
+func TestGrowKeepsADeclaredRate(t *testing.T) {
+	t.Parallel()
+	const perSecond, messages = 10, 80
+	g := newGrowth(t).open()
+	g.request(http.MethodPut, "/v1/services/partner", json.RawMessage(fmt.Sprintf(`{"limits":{"calls_per_second":%d}}`, perSecond)))
+	send := func() {
+		for i := range messages {
+			g.submit(i, "decided", actionFor("partner", "send", "paced", i))
+		}
+	}
+	send()
+	g.grow()
+	for shard, n := range g.Nodes {
+		g.transfer(shard, n)
+	}
+	began := time.Now()
+	left := 2*messages - len(g.receiver.list("paced"))
+	send()
+	growthPoller.Await(t, "all messages", func() bool { return len(g.receiver.list("paced")) == 2*messages })
+	// A slow machine only raises the allowance. Two seconds more cover the calls in flight, and a change of the lender.
+	if allowed := int(perSecond * (time.Since(began).Seconds() + 2)); left > allowed {
+		t.Errorf("%d messages arrived in the time for %d", left, allowed)
+	}
+	testkit.NoError(t, g.Settled(g.ctx))
+}
