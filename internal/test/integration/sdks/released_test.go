@@ -21,14 +21,18 @@ func TestReleasedSDK(t *testing.T) {
 			}
 			t.Run(release+"/"+language, func(t *testing.T) {
 				t.Parallel()
-				// A clone rather than an archive, because test.sh may read earlier releases from the history.
-				checkout := t.TempDir()
-				git(t, "../../../..", "clone", "--quiet", "--shared", "--no-checkout", ".", checkout)
-				git(t, checkout, "checkout", "--quiet", "--detach", release)
-				runScriptAt(t, filepath.Join(checkout, "sdk", language, "test.sh"), testEnv(t))
+				runScriptAt(t, filepath.Join(checkOut(t, release), "sdk", language, "test.sh"), testEnv(t))
 			})
 		}
 	}
+}
+
+// checkOut makes a clone rather than an archive, because test.sh may read earlier releases from the history.
+func checkOut(t *testing.T, release string) (dir string) {
+	dir = t.TempDir()
+	git(t, "../../../..", "clone", "--quiet", "--shared", "--no-checkout", ".", dir)
+	git(t, dir, "checkout", "--quiet", "--detach", release)
+	return dir
 }
 
 func git(t *testing.T, dir string, args ...string) string {

@@ -59,9 +59,22 @@ type process struct {
 }
 
 func startSystem(t *testing.T, relayLanguages []string) *system {
+	return startSystemWith(t, "3", relayLanguages, func(language string) string {
+		if language == "go" {
+			self, err := os.Executable()
+			testkit.NoError(t, err)
+			return self
+		}
+		runScript(t, language, "relay.sh", nil, "--build")
+		return scriptPath(t, language, "relay.sh")
+	})
+}
+
+// startSystemWith takes the path of each relay's program from buildRelay.
+func startSystemWith(t *testing.T, shards string, relayLanguages []string, buildRelay func(language string) string) *system {
 	dir := t.TempDir()
 	// The audit lists every commit, so the coordinator must retain them all.
-	cluster, err := serveproc.NewPlainCluster(binary(t), dir, 3, "--shards", "3", "--retention", "24h", "--transactions-retained", "10000000")
+	cluster, err := serveproc.NewPlainCluster(binary(t), dir, 3, "--shards", shards, "--retention", "24h", "--transactions-retained", "10000000")
 	testkit.NoError(t, err)
 	t.Cleanup(cluster.Close)
 	s := &system{cluster: cluster}
@@ -82,12 +95,12 @@ func startSystem(t *testing.T, relayLanguages []string) *system {
 	defer cancel()
 	testkit.NoError(t, cluster.Start(ctx))
 	for i, language := range relayLanguages {
-		s.startSite(t, dir, fmt.Sprint(language, "-", i+1), language)
+		s.startSite(t, dir, fmt.Sprint(language, "-", i+1), buildRelay(language))
 	}
 	return s
 }
 
-func (s *system) startSite(t *testing.T, dir, name, language string) {
+func (s *system) startSite(t *testing.T, dir, name, relayProgram string) {
 	server := pgtest.Start(t)
 	s.processes = append(s.processes, process{
 		"PostgreSQL of " + name, func(context.Context) error { return server.Restart() }, server.Kill, server.Running, server.Log,
@@ -96,15 +109,7 @@ func (s *system) startSite(t *testing.T, dir, name, language string) {
 		fmt.Sprintf(`INSERT INTO account SELECT generate_series(0, %d), %d`, accounts-1, initialBalance)))
 	dsn := server.DSN("postgres")
 	s.startAgent(t, dir, name, dsn, "postgres")
-	program := &localserver.Process{Env: []string{"DATABASE_URL=" + dsn, "SERVICE=" + name}}
-	if language == "go" {
-		self, err := os.Executable()
-		testkit.NoError(t, err)
-		program.Command, program.Env = []string{self}, append(program.Env, relayVariable+"=1")
-	} else {
-		runScript(t, language, "relay.sh", nil, "--build")
-		program.Command = []string{scriptPath(t, language, "relay.sh")}
-	}
+	program := &localserver.Process{Command: []string{relayProgram}, Env: []string{"DATABASE_URL=" + dsn, "SERVICE=" + name, relayVariable + "=1"}}
 	added := &site{name: name, url: s.startRelay(t, dir, name, program), participant: name, postgres: server}
 	added.read = added.readPostgres
 	s.sites = append(s.sites, added)

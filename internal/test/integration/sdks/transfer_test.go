@@ -49,9 +49,14 @@ func TestTransfer(t *testing.T) {
 
 // auditUnderKills runs transfers while it kills processes, audits the result, and returns the transfers.
 func auditUnderKills(t *testing.T, s *system) []transfer {
+	return auditTransfers(t, s, func(l *load) { t.Logf("%d kills", killAtRandom(t, s, l)) })
+}
+
+// auditTransfers runs transfers until during returns, audits the result, and returns the transfers.
+func auditTransfers(t *testing.T, s *system, during func(*load)) []transfer {
 	l := startLoad(t, s.sites)
 	l.awaitProgress(t, s, "the start")
-	kills := killAtRandom(t, s, l)
+	during(l)
 	transfers := l.finish()
 
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
@@ -65,8 +70,8 @@ func auditUnderKills(t *testing.T, s *system) []transfer {
 	for _, tr := range transfers {
 		outcomes[tr.outcome]++
 	}
-	t.Logf("%d kills; %d transfers were reported as committed, %d as aborted and %d as unknown; the coordinator committed %d",
-		kills, outcomes[committed], outcomes[aborted], outcomes[unknown], len(snap.commits))
+	t.Logf("%d transfers were reported as committed, %d as aborted and %d as unknown; the coordinator committed %d",
+		outcomes[committed], outcomes[aborted], outcomes[unknown], len(snap.commits))
 	if problems := snap.audit(); problems != nil {
 		t.Fatalf("the audit found %d problems:\n%s", len(problems), strings.Join(problems[:min(len(problems), 30)], "\n"))
 	}
