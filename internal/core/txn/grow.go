@@ -125,7 +125,7 @@ func (s *State) applyGrow(term uint64) error {
 	s.pendingGrow = nil
 	if err := s.CheckGrow(c); err != nil {
 		s.rejectMember(Effect{Reason: err.Code, Rejection: err})
-		return nil
+		return nil //nolint:nilerr // a rejection is an effect; an error would halt the replica
 	}
 	s.addToTrail(Audit{Action: AuditGrow, Detail: fmt.Sprintf("from 1 to %d shards", c.Shards), By: c.By, Reason: c.Reason}, s.NowMs())
 	s.emit(Effect{Kind: EffectGrown})

@@ -3,6 +3,7 @@ package driver_test
 import (
 	"bytes"
 	"errors"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -31,7 +32,7 @@ func followerAfter(t *testing.T, cfg driver.Config, records ...[]byte) *driver.D
 	for i, record := range append([][]byte{boot}, records...) {
 		header := make([]byte, txn.HeaderBytes)
 		txn.PutHeader(header, 2, 1000)
-		entries = append(entries, replog.Entry{Index: uint64(i + 1), Term: 2, Data: append(header, record...)})
+		entries = append(entries, replog.Entry{Index: uint64(i + 1), Term: 2, Data: slices.Concat(header, record)})
 	}
 	testkit.NoError(t, d.Machine(0).Apply(entries))
 	return d

@@ -171,7 +171,7 @@ func (w *world) backUp() {
 		delayUs += w.UpTo(second)
 		w.At(delayUs, func() {
 			for _, l := range w.logs[len(snapshots):] { // the cluster has grown before its only shard was captured
-				snapshots = append(snapshots, snapshot(l.state))
+				snapshots = append(snapshots, snapshot(l.state)) //nolint:makezero // the new shards follow the old
 			}
 			snapshots[i] = snapshot(w.logs[i].state)
 		})
