@@ -43,6 +43,7 @@ type machine struct {
 	listen     string // its listen address if behind a proxy; defaults to peer
 	told       int    // --replicas
 	election   int    // timeout in ms; defaults to 500
+	statusMs   int    // interval of statuses; defaults to 50
 	dies       bool   // exits after the cluster forms, before opening its log
 	names      func(context.Context, string) ([]string, error)
 	full       atomic.Bool // simulates a full disk
@@ -60,6 +61,7 @@ type world struct {
 	shards  uint32
 	members []*machine
 	ledgers []*ledger.Ledger
+	calm    bool // see newCalmWorld
 }
 
 func newWorld(t *testing.T, shards uint32) *world {
@@ -75,6 +77,14 @@ func newWorld(t *testing.T, shards uint32) *world {
 	return w
 }
 
+// newCalmWorld has one shard, and nodes that send few heartbeats and statuses. The balancer moves nothing while a leader
+// is missing, so a test with many moves would never end if a busy machine kept causing elections.
+func newCalmWorld(t *testing.T) *world {
+	w := newWorld(t, 1)
+	w.calm = true
+	return w
+}
+
 func (w *world) add(name string) *machine {
 	w.t.Helper()
 	peer, err := freeport.Address() // reserved, so that no connection takes it while the node is down
@@ -82,6 +92,9 @@ func (w *world) add(name string) *machine {
 		w.t.Fatal(err)
 	}
 	m := &machine{t: w.t, name: name, dir: filepath.Join(w.base, name), peer: peer}
+	if w.calm {
+		m.election, m.statusMs = 2000, 250
+	}
 	w.members = append(w.members, m)
 	return m
 }
@@ -92,7 +105,7 @@ func (m *machine) start(shards uint32, founders []*machine, join string) error {
 		Data: m.dir, Name: m.name, Shards: shards, Join: join, Founders: map[string]string{},
 		Peer: cmp.Or(m.listen, m.peer), AdvertisePeer: m.peer, AdvertiseHTTP: "http://" + m.name, UnhandledCalls: m.lacks,
 		Cluster: cluster.Config{
-			Replicas: m.told, LeaderTimeout: 2 * time.Second, StatusEvery: 50 * time.Millisecond, DownAfter: time.Duration(cmp.Or(m.election, 500)) * time.Millisecond, BalanceEvery: 50 * time.Millisecond,
+			Replicas: m.told, LeaderTimeout: 2 * time.Second, StatusEvery: time.Duration(cmp.Or(m.statusMs, 50)) * time.Millisecond, DownAfter: time.Duration(cmp.Or(m.election, 500)) * time.Millisecond, BalanceEvery: 50 * time.Millisecond,
 		},
 		Port: peer.Config{Lookup: m.names},
 		Node: driver.Config{LowSpace: m.full.Load},

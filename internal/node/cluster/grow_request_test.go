@@ -21,11 +21,11 @@ import (
 
 // restartableWorld has one shard. check stands in for each node's check of its binary and settings.
 func restartableWorld(t *testing.T, check func(name string) error, names ...string) *world {
-	w := newWorld(t, 1)
+	w := newCalmWorld(t)
 	for _, name := range names {
 		w.add(name).change = func(c *node.Config) {
 			c.Cluster.CheckRestart = func(context.Context) error { return check(name) }
-			c.Cluster.LeaderTimeout /= 10 // a rejection takes this long
+			c.Cluster.LeaderTimeout /= 2 // a rejection takes this long
 		}
 	}
 	w.startAll()
@@ -115,7 +115,7 @@ func TestGrowRequestNamesWhatPreventsIt(t *testing.T) {
 func TestGrowRequestLeavesRoomForTheHistory(t *testing.T) {
 	t.Parallel()
 	const minFreeMiB, logMiB = 256, 1 << 30 // no disk has room for such a log, so the rejection says what is needed
-	w := newWorld(t, 1)
+	w := newCalmWorld(t)
 	w.add("n1").change = func(c *node.Config) {
 		c.Cluster.CheckRestart = func(context.Context) error { return nil }
 		c.History.MaxAge, c.Log.MinFreeBytes, c.Log.SnapshotAfterBytes = time.Hour, minFreeMiB<<20, logMiB<<20
@@ -182,8 +182,17 @@ func TestGrowRequestsTakeEffectOnceAndShardsSpread(t *testing.T) {
 		t.Errorf("a second growth: got %v", err)
 	}
 	w.await("each node leads one shard, and votes in three", func() bool {
-		return !slices.ContainsFunc(w.members, func(m *machine) bool {
-			return w.votesOf(m) != 3 || !slices.ContainsFunc([]uint32{0, 1, 2, 3}, m.leads)
+		v, err := at.Cluster(t.Context()) // a removed replica may never learn that it has lost its vote
+		leads, votes := map[string]int{}, map[string]int{}
+		for _, s := range v.Shards {
+			leads[s.Leader]++
+			for _, voter := range s.Voters {
+				votes[voter]++
+			}
+		}
+		return err == nil && !slices.ContainsFunc(w.members, func(m *machine) bool {
+			id := m.Log.Identity().Member
+			return leads[id] != 1 || votes[id] != 3
 		})
 	})
 	trail, err := repeated(t, func(ctx context.Context) (wire.AuditPage, error) { return at.Audit(ctx, wire.AuditQuery{}) })
