@@ -43,7 +43,7 @@ type machine struct {
 	listen     string // its listen address if behind a proxy; defaults to peer
 	told       int    // --replicas
 	election   int    // timeout in ms; defaults to 500
-	statusMs   int    // interval of statuses; defaults to 50
+	statusMs   int    // interval of statuses and of the balancer's rounds; defaults to 50
 	dies       bool   // exits after the cluster forms, before opening its log
 	names      func(context.Context, string) ([]string, error)
 	full       atomic.Bool // simulates a full disk
@@ -77,10 +77,11 @@ func newWorld(t *testing.T, shards uint32) *world {
 	return w
 }
 
-// newCalmWorld has one shard, and nodes that send few heartbeats and statuses. The balancer moves nothing while a leader
-// is missing, so a test with many moves would never end if a busy machine kept causing elections.
-func newCalmWorld(t *testing.T) *world {
-	w := newWorld(t, 1)
+// newCalmWorld has nodes that send few heartbeats and statuses. Use it in parallel tests with three nodes or more.
+// Under the race detector, three idle nodes of newWorld take half a core, so several such worlds starve each other on a
+// busy machine. The balancer moves nothing while a leader or a status is missing, so their tests would time out.
+func newCalmWorld(t *testing.T, shards uint32) *world {
+	w := newWorld(t, shards)
 	w.calm = true
 	return w
 }
@@ -101,15 +102,17 @@ func (w *world) add(name string) *machine {
 
 // start starts a node, which either forms a cluster with founders or joins an existing one.
 func (m *machine) start(shards uint32, founders []*machine, join string) error {
+	election, interval := cmp.Or(m.election, 500), time.Duration(cmp.Or(m.statusMs, 50))*time.Millisecond
 	cfg := node.Config{
 		Data: m.dir, Name: m.name, Shards: shards, Join: join, Founders: map[string]string{},
 		Peer: cmp.Or(m.listen, m.peer), AdvertisePeer: m.peer, AdvertiseHTTP: "http://" + m.name, UnhandledCalls: m.lacks,
 		Cluster: cluster.Config{
-			Replicas: m.told, LeaderTimeout: 2 * time.Second, StatusEvery: time.Duration(cmp.Or(m.statusMs, 50)) * time.Millisecond, DownAfter: time.Duration(cmp.Or(m.election, 500)) * time.Millisecond, BalanceEvery: 50 * time.Millisecond,
+			Replicas: m.told, LeaderTimeout: 2 * time.Second, DownAfter: time.Duration(election) * time.Millisecond,
+			StatusEvery: interval, BalanceEvery: interval,
 		},
 		Port: peer.Config{Lookup: m.names},
 		Node: driver.Config{LowSpace: m.full.Load},
-		Log:  replog.Config{ElectionTimeoutMs: cmp.Or(m.election, 500), OnFatal: m.onFatal},
+		Log:  replog.Config{ElectionTimeoutMs: election, OnFatal: m.onFatal},
 	}
 	m.registry = prometheus.NewRegistry()
 	if cfg.Registry = m.registry; m.change != nil {
@@ -207,7 +210,11 @@ func (w *world) awaitAllReady() {
 
 func (w *world) await(what string, ok func() bool) {
 	w.t.Helper()
-	if testkit.Poll(ok) {
+	var poller testkit.Poller
+	if w.calm {
+		poller.Interval = 50 * time.Millisecond // a check can cost more than the nodes' own work
+	}
+	if poller.Poll(ok) {
 		return
 	}
 	for _, m := range w.members {

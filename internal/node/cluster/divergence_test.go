@@ -21,10 +21,9 @@ import (
 
 // comparingWorld has three nodes that compare their states all the time.
 func comparingWorld(t *testing.T, shards uint32) (w *world, leader, follower, third *machine) {
-	w = newWorld(t, shards)
+	w = newCalmWorld(t, shards)
 	for _, name := range []string{"n1", "n2", "n3"} {
 		m := w.add(name)
-		m.election = 1500
 		m.change = func(c *node.Config) {
 			c.Node.Shard = shard.DefaultConfig()
 			c.Node.Shard.HashCheckIntervalUs, c.Node.Shard.HashCheckEntries = 100_000, 0 // also while the log is idle

@@ -183,7 +183,7 @@ func TestHealthyLeaderIsNotDeposed(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t, 1)
+			w := newCalmWorld(t, 1)
 			all := w.foundBehindLinks(nil)
 			w.awaitConnected()
 			leader := w.leader(0)

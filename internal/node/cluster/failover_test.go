@@ -65,7 +65,7 @@ func TestDeadLeaderIsReplacedEarly(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t, c.shards)
+			w := newCalmWorld(t, c.shards)
 			for _, name := range []string{"n1", "n2", "n3"} {
 				m := w.add(name)
 				m.election, m.lacks = failoverElectionMs, c.lacks
@@ -93,7 +93,7 @@ func TestDeadLeaderIsReplacedEarly(t *testing.T) {
 // A lock request that was sent to a dead leader must not wait for the resend timer.
 func TestLostMessageIsResentToNewLeader(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, 2)
+	w := newCalmWorld(t, 2)
 	for _, name := range []string{"n1", "n2", "n3"} {
 		m := w.add(name)
 		m.lacks = []string{"failover"} // so that the request is sent before the election

@@ -21,7 +21,7 @@ import (
 
 // restartableWorld has one shard. check stands in for each node's check of its binary and settings.
 func restartableWorld(t *testing.T, check func(name string) error, names ...string) *world {
-	w := newCalmWorld(t)
+	w := newCalmWorld(t, 1)
 	for _, name := range names {
 		w.add(name).change = func(c *node.Config) {
 			c.Cluster.CheckRestart = func(context.Context) error { return check(name) }
@@ -115,7 +115,7 @@ func TestGrowRequestNamesWhatPreventsIt(t *testing.T) {
 func TestGrowRequestLeavesRoomForTheHistory(t *testing.T) {
 	t.Parallel()
 	const minFreeMiB, logMiB = 256, 1 << 30 // no disk has room for such a log, so the rejection says what is needed
-	w := newCalmWorld(t)
+	w := newCalmWorld(t, 1)
 	w.add("n1").change = func(c *node.Config) {
 		c.Cluster.CheckRestart = func(context.Context) error { return nil }
 		c.History.MaxAge, c.Log.MinFreeBytes, c.Log.SnapshotAfterBytes = time.Hour, minFreeMiB<<20, logMiB<<20

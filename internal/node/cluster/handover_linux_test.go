@@ -12,11 +12,8 @@ import (
 
 func TestLeaderThatPeersCannotConnectToHandsOver(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, 3)
-	all := w.foundBehindLinks(func(c *node.Config) {
-		c.Log.ElectionTimeoutMs = 1000
-		c.Cluster.DownAfter, c.Cluster.ProbeEvery = time.Second, 100*time.Millisecond
-	})
+	w := newCalmWorld(t, 3)
+	all := w.foundBehindLinks(func(c *node.Config) { c.Cluster.ProbeEvery = 100 * time.Millisecond })
 	w.await("each node leads a shard", func() bool {
 		return len(map[*machine]bool{w.leader(0): true, w.leader(1): true, w.leader(2): true}) == 3
 	})

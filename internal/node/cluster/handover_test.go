@@ -54,7 +54,7 @@ func newFirewalled(t *testing.T, shards uint32, older int) *firewalled {
 		w.Header().Set("Connection", "close") // only new connections can be blocked
 	}))
 	t.Cleanup(f.server.Close)
-	f.world = newWorld(t, shards)
+	f.world = newCalmWorld(t, shards)
 	for i := range 3 {
 		m := f.add(fmt.Sprint("n", i+1))
 		m.election = 8000 // a busy machine must not cause an election

@@ -26,7 +26,7 @@ func archives(c *node.Config) {
 
 func TestHistoryIsCopiedBeforeItsOnlyNodeLeaves(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, 2)
+	w := newCalmWorld(t, 2)
 	old := w.add("n1")
 	old.change, old.told = archives, 1
 	w.startAll()
@@ -71,7 +71,7 @@ func TestHistoryIsCopiedBeforeItsOnlyNodeLeaves(t *testing.T) {
 
 func TestLeaderWithoutHistoryRejectsSearches(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, 1)
+	w := newCalmWorld(t, 1)
 	for _, name := range []string{"n1", "n2", "n3"} {
 		m := w.add(name)
 		m.change, m.lacks = archives, []string{"search", "export", "history-holdings", "history-records", "key-outcome"}

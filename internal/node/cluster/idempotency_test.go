@@ -30,7 +30,7 @@ func (w *world) awaitKeys(at *machine) {
 
 func TestIdempotencyKeyCommitsOnceAcrossNodesAndFailover(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, 1)
+	w := newCalmWorld(t, 1)
 	nodes := []*machine{w.add("n1"), w.add("n2"), w.add("n3")}
 	w.startAll()
 	w.serve(nodes[0], "bank-a", "bank-b")
@@ -69,7 +69,7 @@ func TestIdempotencyKeyCommitsOnceAcrossNodesAndFailover(t *testing.T) {
 
 func TestLeaderWithAHistoryGapRejectsIdempotencyKeys(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, 1)
+	w := newCalmWorld(t, 1)
 	old := w.add("n1")
 	old.change, old.told, old.lacks = archives, 1, []string{"history-records"}
 	w.startAll()

@@ -18,12 +18,11 @@ import (
 
 func TestVoterWithAStalledDiskIsReportedUntilItCatchesUp(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, 1)
+	w := newCalmWorld(t, 1) // its long election timeout keeps the stalled node from becoming the leader
 	stalls := map[*machine]*sync.RWMutex{}
 	for _, name := range []string{"n1", "n2", "n3"} {
 		m, stall := w.add(name), new(sync.RWMutex)
 		stalls[m] = stall
-		m.election = 2000 // the stalled node must not become the leader
 		m.change = func(cfg *node.Config) {
 			cfg.Cluster.LagAfter, cfg.Log.AppendStallMs = 300*time.Millisecond, 600_000
 			cfg.Log.FS = errorfs.Wrap(vfs.Default, errorfs.InjectorFunc(func(op errorfs.Op) error {

@@ -67,7 +67,7 @@ func TestNodeThatMissedTheGrowthCatchesUp(t *testing.T) {
 	for name, skips := range map[string]bool{"from the log": false, "from a snapshot": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newCalmWorld(t)
+			w := newCalmWorld(t, 1)
 			for _, name := range []string{"n1", "n2", "n3"} {
 				w.add(name).change = func(c *node.Config) { c.Log.TrailingEntries = 1 }
 			}
@@ -107,7 +107,7 @@ func TestNodeThatMissedTheGrowthCatchesUp(t *testing.T) {
 
 func TestLearnerAndJoiningNodeGetTheNewShards(t *testing.T) {
 	t.Parallel()
-	w := newCalmWorld(t)
+	w := newCalmWorld(t, 1)
 	w.found("n1")
 	first, learner := w.members[0], w.add("n2")
 	w.serve(first, "bank-a", "bank-b")
@@ -133,7 +133,7 @@ func TestLearnerAndJoiningNodeGetTheNewShards(t *testing.T) {
 
 func TestGrowthArchivesAgainWhatTheHistoryDropped(t *testing.T) {
 	t.Parallel()
-	w := newCalmWorld(t)
+	w := newCalmWorld(t, 1)
 	m := w.add("n1")
 	freeSpace := func(bytes uint64) func(*node.Config) {
 		return func(c *node.Config) {

@@ -70,10 +70,9 @@ func TestFollowerThatCouldNotCallAnIdleServiceIsReportedUntilRepaired(t *testing
 		apply func(*remote.Config)
 	}
 	var current atomic.Pointer[mistake]
-	w := newWorld(t, 1)
+	w := newCalmWorld(t, 1)
 	for _, name := range []string{"n1", "n2", "n3"} {
 		m := w.add(name)
-		m.election = 2000
 		m.change = func(c *node.Config) {
 			c.Cluster.ProbeEvery = 20 * time.Millisecond
 			c.Calls = remote.Config{

@@ -30,8 +30,11 @@ func TestJoiningNodeHasItsVotesOnlyOnceItVotes(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t, c.shards)
+			w := newCalmWorld(t, c.shards)
 			w.found("n1")
+			for shard := range c.shards { // the balancer plans no move before this
+				w.await("the founder's votes are recorded", func() bool { return len(w.members[0].Driver.Placement(shard)) > 0 })
+			}
 			for i, want := range c.votes {
 				for _, m := range w.members {
 					w.await(m.name+" has its votes", m.HasItsVotes)

@@ -44,7 +44,7 @@ func (w *world) stuckAt(at *machine, name, phase string) {
 func TestFollowerRespondsAsTheLeaderWhenAWaitEnds(t *testing.T) {
 	t.Parallel()
 	half := func(remaining time.Duration) time.Duration { return remaining / 2 }
-	w := newWorld(t, 1)
+	w := newCalmWorld(t, 1)
 	for _, name := range []string{"n1", "n2", "n3"} {
 		m := w.add(name)
 		m.election = 8000 // a busy machine must not cause an election
