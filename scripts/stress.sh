@@ -26,12 +26,12 @@ dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 "$GO" build -o "$dir/stress" golang.org/x/tools/cmd/stress
 
-# repeat runs the test binary of the package $1 in the current directory.
+# repeat runs the test binary of the package $1 in the current directory. A failure sets verdict.
 #
 # The stress command has no time limit, and a test that is killed leaves its servers behind. So the runs come in
 # batches, and the pace so far determines how many more fit into the time.
 repeat() {
-	local runs=0 batch=$JOBS start=$SECONDS elapsed verdict=ok
+	local runs=0 batch=$JOBS start=$SECONDS elapsed
 	while ((batch > 0 && runs < COUNT)); do
 		((runs + batch <= COUNT)) || batch=$((COUNT - runs))
 		"$dir/stress" -p "$JOBS" -count "$batch" -timeout 30m -o "$logs/${1##*/}-" \
@@ -43,13 +43,17 @@ repeat() {
 		batch=$((runs * (STRESS_SECONDS - elapsed) / (elapsed + 1) / 2 / JOBS * JOBS + JOBS)) # about half of the remaining time
 	done
 	printf '%-4s %4d runs in %4ds  %s\n' "$verdict" "$runs" "$elapsed" "$1"
-	[ "$verdict" = ok ]
 }
 
-# matches reports whether the pattern selects a test. Subtests are known only once their parent runs.
+# matches reports whether the pattern selects a test of the package $1. Subtests are known only once their parent runs,
+# so that run can fail too.
 matches() {
 	if [[ $tests == */* ]]; then
-		"$dir/package.test" -test.run "$tests" >"$dir/listed" 2>&1 || return 0
+		if ! "$dir/package.test" -test.run "$tests" >"$dir/listed" 2>&1; then
+			tee "$logs/${1##*/}-first-$$" <"$dir/listed"
+			verdict=FAIL
+			return 0
+		fi
 		! grep -q '^testing: warning: no tests to run' "$dir/listed"
 	else
 		"$dir/package.test" -test.list "$tests" >"$dir/listed" || fail "cannot list the tests in $PWD"
@@ -63,9 +67,11 @@ ran='' failed=''
 while read -r -u 3 package path; do
 	cd "$path"
 	CGO_ENABLED=$cgo "$GO" test -c -vet=off -tags "$TAGS" "$@" -o "$dir/package.test" .
-	matches || continue
+	verdict=ok
+	matches "$package" || continue
 	ran=1
-	repeat "$package" || failed="$failed $package"
+	repeat "$package"
+	[ "$verdict" = ok ] || failed="$failed $package"
 done 3<"$dir/packages"
 
 [ -n "$ran" ] || fail "no test matches $tests: a test of a higher tier needs TAGS=integration or TAGS=integration,deep"
