@@ -3,13 +3,12 @@
 package main
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // The script runs a subtest once to see whether it exists. That run counts too.
@@ -20,12 +19,7 @@ func TestStressReportsAFailedFirstRunOfASubtest(t *testing.T) {
 	if err == nil || !strings.Contains(string(out), "the first run fails") || !strings.Contains(string(out), "FAIL    1 runs") {
 		t.Fatalf("the failure was not reported: %v\n%s", err, out)
 	}
-	kept, err := filepath.Glob("../../bin/stress/failsonce-*")
-	testkit.NoError(t, err)
-	if len(kept) == 0 {
-		t.Error("the failed run's output was not kept")
-	}
-	for _, file := range kept {
-		testkit.NoError(t, os.Remove(file))
+	if err := os.Remove(fmt.Sprint("../../bin/stress/failsonce-first-", cmd.Process.Pid)); err != nil {
+		t.Error("the failed run's output was not kept:", err)
 	}
 }
