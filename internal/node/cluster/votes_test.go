@@ -32,7 +32,7 @@ func TestJoiningNodeHasItsVotesOnlyOnceItVotes(t *testing.T) {
 			t.Parallel()
 			w := newCalmWorld(t, c.shards)
 			w.found("n1")
-			for shard := range c.shards { // the balancer plans no move before this
+			for shard := range c.shards { // the balancer moves no vote until every placement is recorded
 				w.await("the founder's votes are recorded", func() bool { return len(w.members[0].Driver.Placement(shard)) > 0 })
 			}
 			for i, want := range c.votes {
