@@ -10,7 +10,7 @@ import (
 
 // failpointEntry triggers the failpoint "stage:KIND" for each record in an entry.
 func failpointEntry(stage string, entry []byte) {
-	if !failpoint.Enabled {
+	if !failpoint.Enabled() {
 		return
 	}
 	lines, _ := txn.Describe(entry)
@@ -22,7 +22,7 @@ func failpointEntry(stage string, entry []byte) {
 
 // failpointCall triggers the failpoint "stage:phase".
 func failpointCall(stage string, phase shard.Phase) {
-	if failpoint.Enabled {
+	if failpoint.Enabled() {
 		failpoint.Here(stage + ":" + phase.String())
 	}
 }
@@ -30,7 +30,7 @@ func failpointCall(stage string, phase shard.Phase) {
 // failpointApplied triggers the failpoints "after-apply:KIND", but only on a leader. Otherwise, replaying
 // the log at startup would consume them before any transaction is in flight.
 func failpointApplied(sh *shard.Shard, entry []byte) {
-	if failpoint.Enabled && sh.Leading() {
+	if failpoint.Enabled() && sh.Leading() {
 		failpointEntry("after-apply", entry)
 	}
 }

@@ -1,6 +1,6 @@
 //go:build failpoints
 
-package failpoint
+package main
 
 import (
 	"io"
@@ -10,39 +10,40 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/assent-tx/assent/internal/fault/failpoint"
 )
 
-// Enabled reports whether failpoints are compiled in.
-const Enabled = true
-
+// environmentFaults are the faults that crash tests select with environment variables.
+//
 // ASSENT_FAILPOINT=name@n arms one point. When it is reached for the n-th time, the process kills itself
 // with SIGKILL, so that nothing is flushed or closed.
-var (
-	name, count = armed()
-	left        atomic.Int64
-)
+type environmentFaults struct {
+	point string
+	left  atomic.Int64 // how many more times the point must be reached
+}
 
-func init() { left.Store(count) }
-
-func armed() (string, int64) {
-	name, n, _ := strings.Cut(os.Getenv("ASSENT_FAILPOINT"), "@")
+func init() {
+	point, n, _ := strings.Cut(os.Getenv("ASSENT_FAILPOINT"), "@")
 	count, err := strconv.ParseInt(n, 10, 64)
 	if err != nil {
 		count = 1
 	}
-	return name, count
+	faults := &environmentFaults{point: point}
+	faults.left.Store(count)
+	failpoint.Enable(faults)
 }
 
 // HashCheckEveryUs returns ASSENT_HASH_CHECK_US, which overrides the interval at which replicas compare
 // their states. 0 means no override.
-func HashCheckEveryUs() int64 {
+func (*environmentFaults) HashCheckEveryUs() int64 {
 	every, _ := strconv.ParseInt(os.Getenv("ASSENT_HASH_CHECK_US"), 10, 64) // 0 if unset
 	return every
 }
 
 // ClockAhead returns how far this node's wall clock is ahead of the system clock. It reads the duration
 // from the file named by ASSENT_CLOCK_AHEAD, so that a test can correct the clock while the node runs.
-func ClockAhead() time.Duration {
+func (*environmentFaults) ClockAhead() time.Duration {
 	path := os.Getenv("ASSENT_CLOCK_AHEAD")
 	if path == "" {
 		return 0
@@ -53,8 +54,8 @@ func ClockAhead() time.Duration {
 }
 
 // Here kills the process if the named point is armed and has been reached the configured number of times.
-func Here(point string) {
-	if point == name && left.Add(-1) == 0 {
+func (f *environmentFaults) Here(point string) {
+	if point == f.point && f.left.Add(-1) == 0 {
 		_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
 		select {}
 	}
@@ -62,7 +63,7 @@ func Here(point string) {
 
 // MisreadSnapshot plants a bug in the loading of a shard's snapshot. With ASSENT_MISREAD_<shard>=old:new, the node reads
 // the text new wherever the snapshot has old. Both must have the same length.
-func MisreadSnapshot(shard uint32, snapshot io.Reader) io.Reader {
+func (*environmentFaults) MisreadSnapshot(shard uint32, snapshot io.Reader) io.Reader {
 	old, misread, armed := strings.Cut(os.Getenv("ASSENT_MISREAD_"+strconv.Itoa(int(shard))), ":")
 	if !armed {
 		return snapshot
