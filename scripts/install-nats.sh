@@ -22,5 +22,5 @@ mkdir -p "$(dirname "$target")"
 # Build next to the target and rename, so that no test starts a partly written file.
 staging=$(mktemp -d "$target.XXXXXX")
 trap 'rm -rf "$staging"' EXIT
-GOBIN=$(cd "$staging" && pwd) go install "github.com/nats-io/nats-server/v2@$version"
+GOBIN=$(cd "$staging" && pwd) "$(dirname "$0")/go.sh" install "github.com/nats-io/nats-server/v2@$version"
 mv -f "$staging/nats-server" "$target"
