@@ -1,6 +1,6 @@
 // Package failpoint marks the places where crash tests kill the process or plant a fault.
 //
-// The faults themselves are in cmd/assent, behind the build tag "failpoints", so an ordinary build cannot trigger any.
+// The faults are in package envfault, which only the build tag "failpoints" links, so an ordinary build cannot trigger any.
 // This package has no build tags, because Go would then compile all its importers a second time for those tests.
 package failpoint
 

@@ -153,7 +153,7 @@ var RawInputs = map[string]string{
 	"scripts/plant":                    "test tool",
 	"internal/test/arch":               "test tool",
 	"internal/bench":                   "reads /proc, and passes the environment on",
-	"internal/fault/failpoint":         "test builds only",
+	"internal/fault/envfault":          "test builds only",
 	"internal/test/support/mutant":     "test builds only",
 	"internal/testbed/localserver":     "test bed",
 	"internal/testbed/serveproc":       "test bed",
