@@ -53,11 +53,11 @@ func TestAdvisedCommandsParse(t *testing.T) {
 	}
 	placeholders := strings.NewReplacer("OUTCOME", "committed", "RUN_OR_DROP", "run", "FILE", "advice_test.go", "FOLDER", ".", "%d", "1", "-second N", "-second 1", " --help", "")
 	for _, command := range commands {
-		cmd, err := kong.New(&cli{Agent: agentCmd{Databases: agentCommands(databases)}}, config.Flags(databases...), config.Groups)
+		args := strings.Fields(placeholders.Replace(command))
+		cmd, err := kong.New(&cli{Agent: agentCmd{Databases: agentCommands(databases)}}, config.Flags(databases...), config.Groups, withoutOtherCommands(args))
 		if err != nil {
 			t.Fatal(err)
 		}
-		args := strings.Fields(placeholders.Replace(command))
 		if strings.HasSuffix(command, " --help") { // needs no arguments
 			var traced *kong.Context
 			if traced, err = kong.Trace(cmd, args); err == nil {

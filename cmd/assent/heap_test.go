@@ -19,7 +19,8 @@ func TestHeapFloorAdjustsGCPercentUnlessGOGCIsSet(t *testing.T) {
 		debug.SetGCPercent(p)
 		return p
 	}
-	before := current()
+	t.Setenv("GOGC", "")
+	before := debug.SetGCPercent(100)
 	t.Cleanup(func() { debug.SetGCPercent(before) })
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})

@@ -85,16 +85,16 @@ func run(ctx context.Context, args []string, std *streams) int {
 	return runWith(ctx, args, std, databases)
 }
 
-func runWith(ctx context.Context, args []string, std *streams, databases config.Databases) int {
+func runWith(ctx context.Context, args []string, std *streams, databases config.Databases, options ...kong.Option) int {
 	exited := -1
 	std = &streams{std.in, escapingWriter{std.out}, escapingWriter{std.err}}
-	parser, err := kong.New(&cli{Agent: agentCmd{Databases: agentCommands(databases)}},
+	parser, err := kong.New(&cli{Agent: agentCmd{Databases: agentCommands(databases)}}, append(options,
 		kong.Name("assent"), kong.Help(printHelp),
 		config.Flags(databases...), config.Groups,
 		kong.Writers(std.out, std.err), kong.Exit(func(code int) { exited = code }),
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true, WrapUpperBound: 100}),
 		kong.Bind(std), kong.BindTo(ctx, (*context.Context)(nil)),
-	)
+	)...)
 	if err != nil {
 		fmt.Fprintln(std.err, "assent:", err)
 		return exitFailed

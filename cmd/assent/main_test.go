@@ -10,11 +10,14 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"reflect"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/alecthomas/kong"
 	"go.uber.org/goleak"
 
 	"github.com/assent-tx/assent/internal/test/support/testkit"
@@ -29,9 +32,29 @@ func assent(t *testing.T, stdin string, args ...string) (code int, out, errText 
 	var stdout, stderr bytes.Buffer
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	code = run(ctx, args, &streams{strings.NewReader(stdin), &stdout, &stderr})
+	code = runWith(ctx, args, &streams{strings.NewReader(stdin), &stdout, &stderr}, databases, withoutOtherCommands(args))
 	http.DefaultTransport.(*http.Transport).CloseIdleConnections()
 	return code, stdout.String(), stderr.String()
+}
+
+// withoutOtherCommands leaves the commands that args does not name out of the parser. Building the parser for all
+// commands takes much longer than running most of them. It leaves out nothing if the environment has one of our
+// variables, because config.Unread looks those up in every command.
+func withoutOtherCommands(args []string) kong.Option {
+	var others []string
+	named := false
+	for field := range reflect.TypeFor[cli]().Fields() {
+		if len(args) > 0 && args[0] == strings.ToLower(field.Name) {
+			named = true
+		} else if _, isCommand := field.Tag.Lookup("cmd"); isCommand {
+			others = append(others, field.Name)
+		}
+	}
+	isOurs := func(entry string) bool { return strings.HasPrefix(strings.ToUpper(entry), "ASSENT") }
+	if !named || slices.ContainsFunc(os.Environ(), isOurs) {
+		return kong.IgnoreFields()
+	}
+	return kong.IgnoreFields(`^cli\.(` + strings.Join(others, "|") + `)$`)
 }
 
 // fakeAPI serves scripted responses and records the requests, except for the probes that a
