@@ -2,9 +2,11 @@
 # Usage: check-api.sh LANGUAGE COMMAND...
 # Fails if an SDK's API would break a program that was written against a release. Each SDK's test.sh runs it.
 #
-# For each of compat.Releases that has the SDK, it extracts the release from the Git history and runs COMMAND with the
-# release's sdk/LANGUAGE as the last argument. COMMAND prints one line for each incompatibility, and fails only if it
-# cannot compare. The lines must match those in api-differences.txt.
+# It extracts a release from the Git history and runs COMMAND with the release's sdk/LANGUAGE as the last argument.
+# COMMAND prints one line for each incompatibility, and fails only if it cannot compare. The lines must be in api-differences.txt.
+#
+# The last of compat.Releases is enough, because that release has passed this check against the earlier ones.
+# With ASSENT_TEST_MATRIX=whole, it compares with every release that has the SDK, and also rejects obsolete lines of that file.
 set -eu
 export LC_ALL=C
 language=$1
@@ -19,6 +21,9 @@ fail() {
 }
 
 releases=$(tr -d '\n' <"$root/internal/test/compat/compat.go" | sed -n 's/.*var Releases = \[\]string{\([^}]*\)}.*/\1/p' | tr '",' '  ')
+whole=false
+[ "${ASSENT_TEST_MATRIX:-}" != whole ] || whole=true
+$whole || releases=$(echo "$releases" | awk '{ print $NF }')
 compared=
 for release in $releases; do
 	files=$(git -C "$root" ls-tree "$release" "sdk/$language") || fail "release $release is missing; try git fetch --unshallow"
@@ -35,7 +40,7 @@ sort -u "$tmp/output" >"$tmp/found"
 sed -n "s/^$language: \(.*\) # ..*/\1/p" "$root/sdk/api-differences.txt" | sort -u >"$tmp/listed"
 {
 	comm -23 "$tmp/found" "$tmp/listed" | sed "s/^/$language: /"
-	comm -13 "$tmp/found" "$tmp/listed" | sed 's/^/listed, but no longer differs: /'
+	! $whole || comm -13 "$tmp/found" "$tmp/listed" | sed 's/^/listed, but no longer differs: /'
 } >"$tmp/problems"
 if [ -s "$tmp/problems" ]; then
 	cat "$tmp/problems" >&2

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Usage: test.sh [--boot4 | --mysql], with the variables below set.
 # Lints, builds and tests the SDK. With --boot4, the same jars run under Spring Boot 4 instead of 3.
+# With ASSENT_TEST_MATRIX=whole, plain JDBC and Spring each get both conformance suites in full.
 # With --mysql, only own branches are tested, and ASSENT_TEST_DSN is the mysql:// URL of an empty database.
 set -euo pipefail
 : "${ASSENT_BIN:?the assent binary}" "${ASSENT_TEST_DSN:?a postgres:// URL of a superuser}"
@@ -73,8 +74,14 @@ rm -rf ./*/target # so that the type checker sees every file
 check maven package -P$profiles -Dtested-boot.version=$boot
 [ ! -e "$tmp/failed" ]
 
-{ check conform participant SpringProgram; check conform client SpringProgram; } &
-{ check example; check ../check-api.sh java ./api.sh; check conform participant JdbcProgram; } &
+{ check example; check ../check-api.sh java ./api.sh; } &
+check conform participant SpringProgram &
 check conform client JdbcProgram
+if [ "${ASSENT_TEST_MATRIX:-}" = whole ]; then
+  check conform participant JdbcProgram
+  check conform client SpringProgram
+else
+  check conform_own SpringProgram
+fi
 wait
 [ ! -e "$tmp/failed" ]

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Lints and tests the SDK, and runs both conformance suites for each adapter.
+# Lints and tests the SDK, and runs a conformance suite with each adapter. With ASSENT_TEST_MATRIX=whole, each gets both suites.
 set -eu
 : "${ASSENT_BIN:?the assent binary}" "${ASSENT_TEST_DSN:?the URL of a disposable PostgreSQL server}"
 : "${ASSENT_TEST_UNPREPARED_DSN:?the URL of a disposable server with max_prepared_transactions = 0}"
@@ -17,9 +17,12 @@ conformance() {
 	echo "conformance: $1 with $2"
 	"$ASSENT_BIN" conformance "$1" --run "${3-.}" --dsn "$ASSENT_TEST_DSN" -- node "test/programs/$1.js" "$2"
 }
+own='^(own|join|pool):' # the client's other cases never reach the adapter
 conformance participant pg
 conformance client pg
-for orm in drizzle prisma; do
-	conformance participant $orm
-	conformance client $orm '^(own|join|pool):' # the other cases never reach the adapter
-done
+conformance participant prisma
+conformance client drizzle "$own"
+if [ "${ASSENT_TEST_MATRIX:-}" = whole ]; then
+	conformance participant drizzle
+	conformance client prisma "$own"
+fi

@@ -31,7 +31,7 @@ import { z } from "zod";
 import { PrismaClient as MysqlClient } from "./prisma/dist/generated/mysql/client.js";
 import { PrismaClient } from "./prisma/dist/generated/prisma/client.js";
 import { charge, insert, localKysely, localTypeorm, NEST, perform, scenariosFor, Undo, undo } from "./scenarios.js";
-import { createDatabase, gate, listen, serverUrl, until } from "./support.js";
+import { createDatabase, gate, listen, matrix, serverUrl, until } from "./support.js";
 
 const LONG = { timeoutMs: 240_000, idleTimeoutMs: 240_000 };
 const TABLE = "CREATE TABLE line (n int PRIMARY KEY)";
@@ -39,7 +39,7 @@ const ADAPTERS = {
   postgres: ["pg", "Drizzle", "Prisma", "Knex", "TypeORM", "Kysely", "hand-written"],
   mysql: ["Drizzle", "Prisma", "Knex", "TypeORM"],
 };
-const EACH = Object.entries(ADAPTERS).flatMap(([engine, orms]) => orms.map((orm) => [engine, orm]));
+const EACH = matrix(ADAPTERS);
 /** By engine, which is also the name of its agent. */
 const servers = {};
 const locals = {};

@@ -25,7 +25,7 @@ import {
   Undo,
   undo,
 } from "./scenarios.js";
-import { createDatabase, serverUrl } from "./support.js";
+import { createDatabase, matrix, serverUrl } from "./support.js";
 
 const PROGRAMS = Number(process.env.ASSENT_TEST_PROGRAMS ?? 30);
 const TABLE = "CREATE TABLE line (n int PRIMARY KEY)";
@@ -165,7 +165,7 @@ const ADAPTERS = {
   MariaDB: ["Drizzle", "Prisma", "Knex", "TypeORM", "Kysely"],
 };
 
-for (const [server, orm] of Object.entries(ADAPTERS).flatMap(([name, orms]) => orms.map((one) => [name, one]))) {
+for (const [server, orm] of matrix(ADAPTERS)) {
   void describe(`${orm} on ${server}`, () => {
     const run = (work, options) => audit(server, locals[server][orm], (db) => work(locals[server][orm], db), options);
     const random = (seed, isConcurrent) =>

@@ -14,6 +14,19 @@ export function serverUrl(variable) {
   return process.env[variable];
 }
 
+/**
+ * Returns pairs of a server and one of its ORMs. Only `make test-matrix` gets them all. Otherwise each ORM occurs once,
+ * and the servers take turns.
+ */
+export function matrix(ormsByServer) {
+  const all = Object.entries(ormsByServer).flatMap(([server, orms]) => orms.map((orm) => [server, orm]));
+  if (process.env.ASSENT_TEST_MATRIX === "whole") return all;
+  return [...new Set(all.map(([, orm]) => orm))].map((orm, turn) => {
+    const pairs = all.filter((pair) => pair[1] === orm);
+    return pairs[turn % pairs.length];
+  });
+}
+
 /** Creates a database on the server in ASSENT_TEST_DSN. Stop its other users before `drop`. */
 export async function createDatabase(schema, poolOptions) {
   const admin = new Pool({ connectionString: serverUrl("ASSENT_TEST_DSN"), max: 1 });

@@ -20,9 +20,10 @@ func TestCheckAPIScriptReportsBreakingChanges(t *testing.T) {
 		testkit.NoError(t, os.MkdirAll(filepath.Dir(filepath.Join(repo, name)), 0o700))
 		testkit.NoError(t, os.WriteFile(filepath.Join(repo, name), []byte(text), 0o600))
 	}
+	matrix := "whole"
 	run := func(name string, args ...string) (string, error) {
 		cmd := exec.CommandContext(t.Context(), name, args...)
-		cmd.Dir, cmd.Env = repo, []string{"PATH=" + os.Getenv("PATH")}
+		cmd.Dir, cmd.Env = repo, []string{"PATH=" + os.Getenv("PATH"), testkit.MatrixVariable + "=" + matrix}
 		out, err := cmd.CombinedOutput()
 		return string(out), err
 	}
@@ -64,5 +65,15 @@ func TestCheckAPIScriptReportsBreakingChanges(t *testing.T) {
 		if (err == nil) != c.passes || !strings.Contains(out, c.want) {
 			t.Errorf("%s: error = %v, output = %q; want success = %t and %q", c.name, err, out, c.passes, c.want)
 		}
+	}
+
+	matrix = ""
+	write("internal/test/compat/compat.go", "var Releases = []string{\n\t\"never read\",\n\t\"first\",\n}\n")
+	write("sdk/api-differences.txt", "java: Tx.old: removed # before the latest release\n")
+	if out, err := run("sh", "sdk/check-api.sh", "java", "true"); err != nil || !strings.Contains(out, "compatible with first") {
+		t.Errorf("with only the latest release: error = %v, output = %q", err, out)
+	}
+	if out, err := run("sh", "sdk/check-api.sh", "java", "sh", "-c", printBreaks); err == nil || !strings.Contains(out, "Tx.id: removed") {
+		t.Errorf("with a break of the latest release: error = %v, output = %q", err, out)
 	}
 }

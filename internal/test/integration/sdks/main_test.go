@@ -26,6 +26,7 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, serveRelay(context.Background()))
 		os.Exit(1)
 	}
+	_ = os.Unsetenv("GOGC") // make sets it for tests, but nodes must manage their heap as they do for users
 	goleak.VerifyTestMain(withBuildDir{m})
 }
 

@@ -4,11 +4,13 @@ package sdks
 
 import (
 	"flag"
+	"os"
 	"strconv"
 	"testing"
 
 	"github.com/assent-tx/assent/internal/test/support/mysqltest"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 var memoryTransactions = flag.Int("sdk.memory", 0, "make BenchmarkSDK measure the heap over this many transactions")
@@ -24,6 +26,7 @@ func scriptEnv(t testing.TB) []string {
 func testEnv(t *testing.T) []string {
 	unprepared := pgtest.Start(t, "max_prepared_transactions = 0")
 	env := append(scriptEnv(t), "ASSENT_TEST_UNPREPARED_DSN="+unprepared.DSN("postgres"))
+	env = append(env, testkit.MatrixVariable+"="+os.Getenv(testkit.MatrixVariable))
 	return append(env, "ASSENT_TEST_MARIADB_DSN="+emptyDatabase(t, mysqltest.Start(t, mysqltest.Options{})))
 }
 

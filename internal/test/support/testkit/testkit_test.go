@@ -1,3 +1,5 @@
+//go:build integration
+
 package testkit
 
 import (
@@ -107,6 +109,15 @@ votes_total 100
 	for want, labels := range map[float64][]string{1 + 2 + 40: nil, 2 + 40: {`vote="yes"`}, 2: {`vote="yes"`, `service="a b"`}} {
 		if got := Metric(t, text, "votes", labels...); got != want {
 			t.Errorf("votes %s = %v, want %v", labels, got, want)
+		}
+	}
+}
+
+func TestSampleTakesTurnsUnlessTheWholeMatrixIsWanted(t *testing.T) {
+	for matrix, want := range map[string]string{"": "[a] [b] [a]", "whole": "[a b] [a b] [a b]"} {
+		t.Setenv(MatrixVariable, matrix)
+		if got := fmt.Sprint(Sample(0, "a", "b"), Sample(1, "a", "b"), Sample(2, "a", "b")); got != want {
+			t.Errorf("with the matrix %q: %s, want %s", matrix, got, want)
 		}
 	}
 }
