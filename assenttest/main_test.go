@@ -8,6 +8,7 @@ import (
 	"go.uber.org/goleak"
 )
 
+//tiers:race
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // The manual shows example_test.go as it is.

@@ -24,6 +24,7 @@ import (
 	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
+//tiers:race
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // fakeNode is a coordinator node with scripted responses.

@@ -16,6 +16,7 @@ import (
 	"github.com/assent-tx/assent/rm/rmtest"
 )
 
+//tiers:race
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func payload(amount int) func(string) json.RawMessage {

@@ -6,7 +6,11 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 go=${GO:-go}
-if [ $# -eq 0 ]; then
+module=$("$go" list -m)
+all=$("$go" list -tags integration "$@")
+# These packages' tests run no product code in their own process.
+packages=$(grep -vE "^$module/(internal/test/(e2e|integration/sdks|arch|compat)$|scripts/)" <<<"$all" || true)
+if [ -z "$packages" ]; then
 	echo 'PKG matches no package whose tests run the product in their own process' >&2
 	exit 2
 fi
@@ -15,7 +19,7 @@ product=$("$go" list . ./{cmd,discovery,participant}/... ./internal/{agent,confi
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 "$go" run ./scripts/tiers run "$dir/timings" \
-	"$go" test -vet=off -count=1 -json -parallel 4 -timeout 60m -tags "${TAGS:-}" -coverpkg "$product" -coverprofile "$dir/profile" "$@" \
+	"$go" test -vet=off -count=1 -json -parallel 4 -timeout 60m -tags "${TAGS:-}" -coverpkg "$product" -coverprofile "$dir/profile" $packages \
 	2> >(grep -v '^warning: no packages being tested depend on' >&2)
 
 # A line of the profile is "FILE:RANGE STATEMENTS HITS". Each test binary reports every block that it links.
@@ -27,7 +31,7 @@ mkdir -p bin
 "$go" tool cover -html bin/cover.out -o bin/cover.html
 
 echo
-awk -v module="$("$go" list -m)/" '
+awk -v module="$module/" '
 	NR > 1 {
 		depth = split(substr($1, length(module) + 1), path, "/")
 		part = depth == 1 ? ". (the client)" : path[1] == "internal" ? "internal/" path[2] : path[1]

@@ -5,7 +5,7 @@ on:
     branches: [main]
   pull_request:
   schedule:
-    - cron: "17 4 * * 1" # vulnerabilities are also found in code that has not changed
+    - cron: "17 4 * * 1" # for the whole test matrix, and for new vulnerabilities in code that has not changed
 
 permissions:
   contents: read
@@ -16,7 +16,6 @@ concurrency:
 
 jobs:
   test:
-    if: github.event_name != 'schedule'
     runs-on: ubuntu-24.04
     # The runner's own image has MySQL, which conflicts with MariaDB, and its Chromium is a snap.
     container:
@@ -29,7 +28,10 @@ jobs:
           fetch-depth: 0 # the compatibility tests build earlier releases
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: .ci/run
+      - if: github.event_name != 'schedule'
+        run: .ci/run
+      - if: github.event_name == 'schedule'
+        run: scripts/install-test-deps.sh && make test-matrix
 
   check:
     strategy:

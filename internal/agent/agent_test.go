@@ -21,6 +21,7 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
+//tiers:race
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const cluster = "c0ffee00c0ffee00c0ffee00c0ffee00"

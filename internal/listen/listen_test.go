@@ -12,6 +12,7 @@ import (
 	"go.uber.org/goleak"
 )
 
+//tiers:race
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // served starts a listener under the limit and returns a channel of its accepted connections.

@@ -32,7 +32,21 @@ var tiers = []struct {
 type test struct {
 	pkg, name string
 	tier      string
-	slowRace  bool // it has the directive //tiers:slowrace
+	race      bool // the integration tier runs it under the race detector
+	matrix    bool // the integration tier runs only some of its cases; see testkit.Sample
+}
+
+// The directives, which are comment lines above a test. One above TestMain applies to every test of the package.
+const (
+	raceDirective     = "//tiers:race"
+	slowRaceDirective = "//tiers:slowrace" // overrides raceDirective
+	matrixDirective   = "//tiers:matrix"
+)
+
+// function is a test or a TestMain, as its file declares it.
+type function struct {
+	pkg, name, tier string
+	directives      []string
 }
 
 // skippedDirs have no tests. The SDKs' builds may be changing some of them.
@@ -41,6 +55,25 @@ var skippedDirs = []string{"testdata", "node_modules", "target"}
 // inventory returns the tests below root that are built on this operating system. It fails if no tier builds
 // some test file on any of the systems that we test.
 func inventory(root, goos string) (tests []test, err error) {
+	functions, err := functionsBelow(root, goos)
+	ofPackage := map[string][]string{}
+	for _, f := range functions {
+		if f.name == "TestMain" {
+			ofPackage[f.pkg] = f.directives
+		}
+	}
+	for _, f := range functions {
+		has := func(directive string) bool {
+			return slices.Contains(f.directives, directive) || slices.Contains(ofPackage[f.pkg], directive)
+		}
+		if f.name != "TestMain" {
+			tests = append(tests, test{f.pkg, f.name, f.tier, has(raceDirective) && !has(slowRaceDirective), has(matrixDirective)})
+		}
+	}
+	return tests, err
+}
+
+func functionsBelow(root, goos string) (functions []function, err error) {
 	err = filepath.WalkDir(root, func(file string, d fs.DirEntry, err error) error {
 		switch name := d.Name(); {
 		case err != nil:
@@ -60,15 +93,15 @@ func inventory(root, goos string) (tests []test, err error) {
 		if err != nil {
 			return err
 		}
-		found, err := testsIn(file)
-		for _, t := range found {
-			t.pkg = path.Join(module, filepath.ToSlash(dir))
-			t.tier = tier
-			tests = append(tests, t)
+		found, err := functionsIn(file)
+		for _, f := range found {
+			f.pkg = path.Join(module, filepath.ToSlash(dir))
+			f.tier = tier
+			functions = append(functions, f)
 		}
 		return err
 	})
-	return tests, err
+	return functions, err
 }
 
 // tierOf returns "" if no tier builds the file.
@@ -86,21 +119,39 @@ func tierOf(file, goos string) string {
 
 var testName = regexp.MustCompile(`^(Test|Fuzz)($|\P{Ll})`)
 
-func testsIn(file string) (tests []test, err error) {
-	parsed, err := parser.ParseFile(token.NewFileSet(), file, nil, parser.ParseComments)
+func functionsIn(file string) (functions []function, err error) {
+	parsed, err := parser.ParseFile(token.NewFileSet(), file, nil, parser.ParseComments|parser.SkipObjectResolution)
 	if err != nil {
 		return nil, err
 	}
 	for _, decl := range parsed.Decls {
-		if f, ok := decl.(*ast.FuncDecl); ok && f.Recv == nil && testName.MatchString(f.Name.Name) && f.Name.Name != "TestMain" {
-			slow := f.Doc != nil && slices.ContainsFunc(f.Doc.List, func(c *ast.Comment) bool { return c.Text == "//tiers:slowrace" })
-			tests = append(tests, test{name: f.Name.Name, slowRace: slow})
+		if f, ok := decl.(*ast.FuncDecl); ok && f.Recv == nil && testName.MatchString(f.Name.Name) {
+			directives, err := directivesIn(f.Doc)
+			if err != nil {
+				return nil, fmt.Errorf("%s: %s: %w", file, f.Name.Name, err)
+			}
+			functions = append(functions, function{name: f.Name.Name, directives: directives})
 		}
 	}
 	for _, example := range doc.Examples(parsed) {
 		if example.Output != "" || example.EmptyOutput { // other examples are only compiled
-			tests = append(tests, test{name: "Example" + example.Name})
+			functions = append(functions, function{name: "Example" + example.Name})
 		}
 	}
-	return tests, nil
+	return functions, nil
+}
+
+func directivesIn(comments *ast.CommentGroup) (directives []string, err error) {
+	if comments == nil {
+		return nil, nil
+	}
+	known := []string{raceDirective, slowRaceDirective, matrixDirective}
+	for _, c := range comments.List {
+		if slices.Contains(known, c.Text) {
+			directives = append(directives, c.Text)
+		} else if strings.HasPrefix(c.Text, "//tiers:") {
+			return nil, fmt.Errorf("unknown directive %q: use one of %q", c.Text, known)
+		}
+	}
+	return directives, nil
 }

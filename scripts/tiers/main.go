@@ -3,9 +3,11 @@
 //
 //	tiers run FILE COMMAND...  runs a `go test -json` command, prints a summary, and adds the timings to FILE
 //	tiers check TIER FILE...   fails unless the timings show that every test of the tier has passed
-//	tiers pattern TIER         prints a pattern for -run that selects the tests of the tier
-//	tiers slowrace TIER        prints a pattern for those of them that have the directive //tiers:slowrace
-//	tiers packages TIER        prints the packages of the main module that have such tests
+//	tiers packages FILTER...   prints the packages of the main module that have a test that passes all filters
+//	tiers select FILTER...     prints the arguments with which `go test` runs those tests
+//
+// A filter is a tier, "race", "matrix", or a directory such as ./internal/core, which includes those below it.
+// A minus in front negates it.
 package main
 
 import (
@@ -28,7 +30,7 @@ func main() {
 	}
 }
 
-var errUsage = errors.New("usage: tiers run FILE COMMAND... | check TIER FILE... | pattern TIER | slowrace TIER | packages TIER")
+var errUsage = errors.New("usage: tiers run FILE COMMAND... | check TIER FILE... | packages FILTER... | select FILTER...")
 
 func dispatch(args []string) error {
 	if len(args) < 2 {
@@ -37,36 +39,28 @@ func dispatch(args []string) error {
 	if args[0] == "run" && len(args) > 2 {
 		return run(args[1], args[2:])
 	}
-	tier := args[1]
 	tests, err := inventory(".", runtime.GOOS)
 	if err != nil {
 		return err
 	}
-	tests = slices.DeleteFunc(tests, func(t test) bool { return t.tier != tier })
-	if len(tests) == 0 {
-		return fmt.Errorf("no test is in the tier %q", tier)
-	}
-	if args[0] == "slowrace" {
-		tests = slices.DeleteFunc(tests, func(t test) bool { return !t.slowRace })
-	}
-	var names, packages []string
-	for _, t := range tests {
-		if !strings.HasPrefix(t.pkg, module+"/deploy/") && t.pkg != module+"/examples/gorm" { // modules of their own
-			names, packages = append(names, t.name), append(packages, t.pkg)
-		}
-	}
 	switch args[0] {
 	case "check":
-		return check(tests, tier, args[2:])
-	case "pattern", "slowrace":
-		_, err = fmt.Fprintf(os.Stdout, "^(%s)$\n", strings.Join(names, "|"))
-	case "packages":
-		slices.Sort(packages)
-		_, err = fmt.Fprintln(os.Stdout, strings.Join(slices.Compact(packages), "\n"))
-	default:
-		err = errUsage
+		if tests, err = filter(tests, args[1]); err != nil {
+			return err
+		}
+		return check(tests, args[1], args[2:])
+	case "packages", "select":
+		if tests, err = filter(tests, slices.Concat(args[1:], otherModules)...); err != nil {
+			return err
+		}
+		arguments := packagesOf(tests)
+		if args[0] == "select" {
+			arguments = append(arguments, "-run", pattern(tests))
+		}
+		_, err = fmt.Fprintln(os.Stdout, strings.Join(arguments, "\n"))
+		return err
 	}
-	return err
+	return errUsage
 }
 
 func run(file string, command []string) error {

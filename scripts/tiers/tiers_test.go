@@ -1,3 +1,5 @@
+//go:build integration
+
 package main
 
 import (
@@ -15,7 +17,7 @@ func TestEveryTestIsInOneTier(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if self := (test{module + "/scripts/tiers", t.Name(), "default", false}); !slices.Contains(tests, self) {
+		if self := (test{module + "/scripts/tiers", t.Name(), "integration", false, false}); !slices.Contains(tests, self) {
 			t.Errorf("%s: the inventory lacks %v", goos, self)
 		}
 		seen := map[[2]string]string{}
@@ -37,18 +39,53 @@ func TestInventoryAssignsTiersByBuildTag(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	write("a_test.go", "", "func TestMain() {}\nfunc Testify() {}\n//tiers:slowrace\nfunc FuzzA() {}\nfunc ExampleA() {\n// Output: a\n}\nfunc ExampleB() {}")
-	write("b_test.go", "//go:build integration", "func TestB() {}")
+	write("a_test.go", "", "//tiers:race\nfunc TestMain() {}\nfunc Testify() {}\n//tiers:slowrace\nfunc FuzzA() {}\nfunc ExampleA() {\n// Output: a\n}\nfunc ExampleB() {}")
+	write("b_test.go", "//go:build integration", "//tiers:matrix\nfunc TestB() {}")
 	write("c_test.go", "//go:build deep && linux", "func TestC() {}")
 	write("d_darwin_test.go", "", "func TestD() {}")
-	want := []test{{module, "FuzzA", "default", true}, {module, "ExampleA", "default", false}, {module, "TestB", "integration", false}, {module, "TestC", "deep", false}}
+	want := []test{
+		{module, "FuzzA", "default", false, false},
+		{module, "ExampleA", "default", true, false},
+		{module, "TestB", "integration", true, true},
+		{module, "TestC", "deep", true, false},
+	}
 	if got, err := inventory(root, "linux"); err != nil || !slices.Equal(got, want) {
 		t.Errorf("inventory = %v, %v, want %v", got, err, want)
+	}
+
+	write("e_test.go", "", "//tiers:racy\nfunc TestE() {}")
+	if _, err := inventory(root, "linux"); err == nil || !strings.Contains(err.Error(), "TestE: unknown directive") {
+		t.Errorf("with an unknown directive: error = %v", err)
 	}
 
 	write("e_test.go", "//go:build nightly", "func TestE() {}")
 	if _, err := inventory(root, "linux"); err == nil || !strings.Contains(err.Error(), "e_test.go is in no tier") {
 		t.Errorf("with an unknown tag: error = %v", err)
+	}
+}
+
+func TestFiltersSelectTests(t *testing.T) {
+	tests := []test{
+		{pkg: module + "/a", name: "TestA", tier: "default", race: true},
+		{pkg: module + "/a/b", name: "TestB", tier: "integration", matrix: true},
+		{pkg: module + "/ab", name: "TestC", tier: "integration", race: true},
+	}
+	for filters, want := range map[string]string{
+		"integration":       "^(TestB|TestC)$",
+		"integration -race": "^(TestB)$",
+		"race -default":     "^(TestC)$",
+		"matrix":            "^(TestB)$",
+		"./a":               "^(TestA|TestB)$",
+		"-./a/b race":       "^(TestA|TestC)$",
+	} {
+		if got, err := filter(tests, strings.Fields(filters)...); err != nil || pattern(got) != want {
+			t.Errorf("%s selects %s, %v, want %s", filters, pattern(got), err, want)
+		}
+	}
+	for _, wrong := range []string{"deep", "./c", "-racy"} {
+		if got, err := filter(tests, wrong); err == nil {
+			t.Errorf("%s selects %v, want an error", wrong, got)
+		}
 	}
 }
 
@@ -76,7 +113,12 @@ func TestFailedSkippedAndMissingTestsAreReported(t *testing.T) {
 		t.Errorf("the timings lack %s:\n%s", want, timings.String())
 	}
 
-	tests := []test{{"p", "TestPasses", "default", false}, {"p", "TestFails", "default", false}, {"q", "TestPasses", "default", false}, {"q", "TestLater", "deep", false}}
+	tests := []test{
+		{pkg: "p", name: "TestPasses", tier: "default"},
+		{pkg: "p", name: "TestFails", tier: "default"},
+		{pkg: "q", name: "TestPasses", tier: "default"},
+		{pkg: "q", name: "TestLater", tier: "deep"},
+	}
 	want := []string{"p: TestPasses/skipped was skipped", "p: TestFails has not passed", "q: TestPasses has not passed"}
 	if got, err := unproven(tests, "default", &timings); err != nil || !slices.Equal(got, want) {
 		t.Errorf("unproven = %q, %v, want %q", got, err, want)

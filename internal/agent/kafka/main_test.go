@@ -49,6 +49,7 @@ func (m brokerStopper) Run() int {
 	return code
 }
 
+//tiers:race
 func TestMain(m *testing.M) { goleak.VerifyTestMain(brokerStopper{m}) }
 
 // fixture is a service name and a topic of its own on the shared broker.

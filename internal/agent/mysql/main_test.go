@@ -33,6 +33,7 @@ var shared struct {
 	err    error
 }
 
+//tiers:race
 func TestMain(m *testing.M) { goleak.VerifyTestMain(stopsServer{m}) }
 
 // stopsServer stops the shared server before goleak looks for goroutines.

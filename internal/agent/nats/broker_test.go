@@ -35,6 +35,7 @@ var (
 
 const maxPayload = 100_000
 
+//tiers:race
 func TestMain(m *testing.M) {
 	var err error
 	if shared, err = natstest.New(fmt.Sprint("max_payload: ", maxPayload)); err != nil {

@@ -28,6 +28,7 @@ import (
 	"github.com/assent-tx/assent/rm/rmtest"
 )
 
+//tiers:race
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const (

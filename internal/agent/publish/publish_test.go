@@ -21,6 +21,7 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
+//tiers:race
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const transaction = "0197b0a0-0000-7000-8000-000000000001"

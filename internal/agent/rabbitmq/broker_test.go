@@ -34,6 +34,7 @@ var (
 	unavailable = publishtest.Unavailable
 )
 
+//tiers:race
 func TestMain(m *testing.M) {
 	var err error
 	if server, err = rabbittest.New(); err != nil {

@@ -31,6 +31,7 @@ import (
 	"github.com/assent-tx/assent/internal/testbed/freeport"
 )
 
+//tiers:race
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // machine is an in-process member of a test cluster.

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -26,6 +27,7 @@ var pictures = flag.String("pictures", "", "directory that gets screenshots of e
 // patience is the timeout for steps that finish quickly on an idle machine.
 const patience = time.Minute
 
+//tiers:matrix
 func TestMain(m *testing.M) { goleak.VerifyTestMain(withBrowser{m}) }
 
 type withBrowser struct{ *testing.M }
@@ -236,7 +238,8 @@ func (b *tab) screen(width int64, scheme string) {
 }
 
 // inspect checks what holds for every page: axe finds nothing on a light desktop and a dark
-// phone, no screen scrolls sideways, and hostile has not become markup.
+// phone, no screen scrolls sideways, and hostile has not become markup. Axe is slow, so the pages share those two
+// screens between them, unless the whole matrix or the pictures are wanted.
 func (b *tab) inspect(name string) {
 	b.t.Helper()
 	axe, err := os.ReadFile(nodeModule(b.t, "axe-core/axe.min.js"))
@@ -254,7 +257,7 @@ func (b *tab) inspect(name string) {
 		if more := eval[int](b, `document.documentElement.scrollWidth - document.documentElement.clientWidth`); more > 0 {
 			b.t.Errorf("%s scrolls sideways by %d px", view, more)
 		}
-		if s.width == tablet {
+		if s.width == tablet || *pictures == "" && !slices.Contains(testkit.Sample[int64](len(name), phone, desktop), s.width) {
 			continue
 		}
 		for _, fault := range eval[[]string](b, `axe.run({preload: false, resultTypes: ["violations"]}).then(r =>

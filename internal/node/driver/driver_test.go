@@ -30,6 +30,7 @@ import (
 	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
+//tiers:race
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // system is a node on a real log with the real HTTP protocol.

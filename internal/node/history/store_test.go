@@ -24,6 +24,7 @@ import (
 	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
+//tiers:race
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const startMs = 1_800_000_000_000

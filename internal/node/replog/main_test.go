@@ -15,6 +15,7 @@ import (
 	"go.uber.org/goleak"
 )
 
+//tiers:race
 func TestMain(m *testing.M) {
 	if dir := os.Getenv(failVariable); dir != "" {
 		os.Exit(openWithFailure(dir))

@@ -32,6 +32,7 @@ const (
 	canary = "canary"
 )
 
+//tiers:race
 func TestMain(m *testing.M) {
 	for _, v := range os.Environ() { // nothing goes to a developer's own collector
 		if name, _, _ := strings.Cut(v, "="); strings.HasPrefix(name, "OTEL_") {

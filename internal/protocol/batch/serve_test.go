@@ -19,6 +19,7 @@ import (
 	"go.uber.org/goleak"
 )
 
+//tiers:race
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // serve serves a batch with a handler that echoes bodies, and returns the response and the URLs that were requested.

@@ -32,6 +32,7 @@ func TestMain(m *testing.M) {
 		}
 		return
 	}
+	_ = os.Unsetenv("GOGC") // make sets it for tests, but nodes must manage their heap as they do for users
 	var err error
 	if buildDir, err = os.MkdirTemp("", "assent-e2e-"); err != nil {
 		panic(err)

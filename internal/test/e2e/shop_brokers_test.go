@@ -15,11 +15,14 @@ import (
 
 	"github.com/assent-tx/assent/internal/demo/shop"
 	"github.com/assent-tx/assent/internal/node/server/rest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
 // TestShopBrokers runs transactions that write to PostgreSQL and publish with order keys, while connections are
 // cut and agents, the broker and the coordinator are killed around every step.
+//
+//tiers:matrix
 func TestShopBrokers(t *testing.T) {
 	t.Parallel()
 	build(t)
@@ -53,12 +56,16 @@ func (s *testShop) publishUnderFaults(p *proxiedPart) {
 	for range *rounds {
 		s.underLoad(func() {
 			for i, at := range steps {
-				for _, after := range []bool{false, true} {
+				for _, after := range testkit.Sample(i, false, true) {
 					s.inject(p, cutConnection, at, after, func() {})
 					progress()
-					// Orders commit while the agent or the broker is down, which queues several for each key.
+				}
+				// Orders commit while the agent or the broker is down, which queues several for each key.
+				for _, after := range testkit.Sample(i+1, false, true) {
 					s.inject(p, killAgent, at, after, func() { s.awaitCommits(10) })
 					progress()
+				}
+				for _, after := range []bool{false, true} {
 					if allKills || after && i == len(steps)-1 {
 						s.inject(p, killServer, at, after, func() { s.awaitCommits(30) })
 						progress()

@@ -11,10 +11,13 @@ import (
 
 	"github.com/assent-tx/assent/internal/demo/shop"
 	"github.com/assent-tx/assent/internal/node/server/rest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 // TestShopDatabases runs transactions over PostgreSQL, MariaDB and Redis, while connections are cut and agents,
 // servers and the coordinator are killed around every step.
+//
+//tiers:matrix
 func TestShopDatabases(t *testing.T) {
 	t.Parallel()
 	s := openShop(t, shop.Databases...)
@@ -28,9 +31,9 @@ func TestShopDatabases(t *testing.T) {
 	for range *rounds {
 		s.underLoad(func() {
 			for i, p := range s.parts {
-				for _, at := range steps[i] {
-					for _, f := range []wireFault{cutConnection, killAgent, killServer} {
-						for _, after := range []bool{false, true} {
+				for step, at := range steps[i] {
+					for fault, f := range []wireFault{cutConnection, killAgent, killServer} {
+						for _, after := range testkit.Sample(step+fault, false, true) {
 							s.inject(p, f, at, after, func() {})
 							s.awaitCommits(3)
 						}

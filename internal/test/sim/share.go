@@ -3,4 +3,4 @@
 package sim
 
 // seedDivisor keeps the default tier quick.
-const seedDivisor = 4
+const seedDivisor = 8

@@ -22,6 +22,7 @@ import (
 	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
+//tiers:race
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func fileWith(t testing.TB, text string) string {

@@ -16,6 +16,7 @@ import (
 	"github.com/assent-tx/assent/internal/test/support/porttest"
 )
 
+//tiers:race
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // book maps members to their addresses.

@@ -11,6 +11,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
+//tiers:race
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // limit bounds waits for expected events. A passing test never reaches it.

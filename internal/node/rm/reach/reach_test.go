@@ -18,6 +18,7 @@ import (
 	"github.com/assent-tx/assent/internal/test/support/bubble"
 )
 
+//tiers:race
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // network is a Transport whose hosts behave as their names say.

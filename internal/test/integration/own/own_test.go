@@ -41,6 +41,7 @@ import (
 // stageVariable makes the test binary run as an application that dies at the given stage.
 const stageVariable = "OWN_TEST_STAGE"
 
+//tiers:race
 func TestMain(m *testing.M) {
 	if stage := os.Getenv(stageVariable); stage != "" {
 		panic(fmt.Sprint("the application outlived its stage: ", application(stage, os.Args[1], os.Args[2])))

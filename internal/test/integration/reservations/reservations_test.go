@@ -68,6 +68,7 @@ var postgresCases = cases{
 	"declared changes follow a type":   declaredChangeFollowsAChangedType,
 }
 
+//tiers:race
 func TestReservationSuiteOnPostgres(t *testing.T) {
 	postgresServer(t, false, "max_prepared_transactions = 0").run(t, postgresCases)
 }

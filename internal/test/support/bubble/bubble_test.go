@@ -1,3 +1,5 @@
+//go:build integration
+
 package bubble
 
 import (
@@ -8,6 +10,8 @@ import (
 )
 
 // With synctest.Test, this test crashes the race detector.
+//
+//tiers:race
 func TestDueTimersFireInManyGoroutines(t *testing.T) {
 	before := runtime.GOMAXPROCS(0)
 	Test(t, func(*testing.T) {
