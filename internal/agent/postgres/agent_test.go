@@ -60,6 +60,7 @@ func TestAgentSuiteOnASharedServer(t *testing.T) {
 		"agent tables are protected": agentTablesAreProtected, "schema is optional": schemaIsOptional,
 		"a commit overtakes prepares": commitOvertakesPrepares, "own votes": ownVotes,
 		"stalled sessions are ended": stalledSessionsAreEnded, "update of a view is rejected": updateOfViewIsRejected,
+		"queries may write": queriesMayWrite, "writes follow queries outside savepoints": writesFollowQueriesOutsideSavepoints,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, b) })
 	}

@@ -1,0 +1,80 @@
+package postgres
+
+import (
+	"context"
+	"database/sql"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// A branch that only reads votes read_only, but a query may write through a function. A branch that begins with queries
+// therefore runs them within a savepoint. If it has no other statements, its prepare looks at the locks that it has taken.
+//
+// Read-only mode would not do. It permits some writes, such as those of large objects, and a function may catch its error
+// and skip the write.
+
+const (
+	beginQueries = `SAVEPOINT assent_read`
+	// keepQueries ends the savepoint. Later writes then have the transaction's own id in xmin, which a trigger may test.
+	// It also restores transaction_read_only, which the agent's own statements need.
+	keepQueries = `RELEASE assent_read`
+
+	// The queries of the prepare have a savepoint of their own.
+	beginLastQueries = `SAVEPOINT assent_last`
+	// undoLastQueries undoes their settings and notifications. Their reads still count at serializable.
+	undoLastQueries = `ROLLBACK TO assent_last`
+)
+
+// wroteNothing is a costly query. The transaction has an id because of the outcome row, and a write gives the savepoint a
+// second one. Writes to sequences and foreign tables need no id, but lock their relation. Two kinds of reads take the same
+// locks, and do not count:
+//
+//   - Reading a large object locks a table of the system, whose OIDs are below 16384.
+//   - Reading pg_sequences locks every sequence. If the branch also draws a number, committing its outcome row makes that
+//     draw durable, and no rollback would have undone it.
+const wroteNothing = `WITH held AS (SELECT * FROM pg_catalog.pg_lock_status() WHERE pid = pg_catalog.pg_backend_pid())
+	SELECT count(*) FILTER (WHERE locktype = 'transactionid') < 2 AND count(*) FILTER (
+		WHERE mode IN ('RowShareLock', 'RowExclusiveLock') AND relation >= 16384 AND NOT EXISTS (
+			SELECT FROM pg_catalog.pg_class WHERE oid = held.relation AND (relkind = 'i' OR relname IN ('assent_outcome', 'assent_watermark')
+				OR relkind = 'S' AND 'pg_catalog.pg_sequences'::regclass IN (SELECT relation FROM held)))) = 0
+	FROM held`
+
+// queryingTx is the CustomData key for the session's *sql.Tx, as long as all its statements look like queries.
+const queryingTx = "assent querying"
+
+// watchQueries must precede a branch's next operations. first says whether they are its first, and queries whether they
+// look like queries. watchQueries reports whether the branch has had only queries so far, including those operations. If so,
+// it also runs the statement then, unless that is empty.
+func watchQueries(ctx context.Context, tx *sql.Tx, first, queries bool, then string) (only bool, err error) {
+	err = onCleanSession(ctx, tx, func(ctx context.Context, conn *pgx.Conn) error {
+		pg, text := conn.PgConn(), ""
+		querying := pg.CustomData()[queryingTx] == tx
+		switch only = queries && (first || querying); {
+		case only && first:
+			pg.CustomData()[queryingTx], text = tx, beginQueries+"; "+then
+		case only:
+			text = then
+		case querying:
+			delete(pg.CustomData(), queryingTx)
+			text = keepQueries
+		}
+		if text == "" {
+			return nil
+		}
+		return pg.Exec(ctx, text).Close()
+	})
+	return only, err
+}
+
+// endQueries ends the savepoints of a branch that has had only queries, and reports whether they have written nothing.
+func endQueries(ctx context.Context, tx *sql.Tx, onePhase bool) (readOnly bool, err error) {
+	if err := tx.QueryRowContext(ctx, wroteNothing).Scan(&readOnly); err != nil {
+		return false, err
+	}
+	text := keepQueries
+	if readOnly && !onePhase { // the local transaction is about to commit, although the branch may still abort
+		text = undoLastQueries + "; " + text
+	}
+	_, err = tx.ExecContext(ctx, text)
+	return readOnly, err
+}
