@@ -42,6 +42,9 @@ type Config struct {
 	Isolation sql.IsolationLevel
 	// LockTimeout bounds each lock wait in a local transaction, in whole seconds on MySQL. Keep it below the
 	// service's prepare timeout. The default is 2s. SQLite uses the driver's busy timeout instead.
+	//
+	// A PostgreSQL function with EXCEPTION WHEN OTHERS could catch this timeout and skip its write. In a database that has
+	// such a function, the work's lock waits therefore last until StatementTimeout, or until its context ends.
 	LockTimeout time.Duration
 	// StatementTimeout bounds each statement of the work on PostgreSQL and MariaDB, and each SELECT on
 	// MySQL. The default is the session's setting.

@@ -38,8 +38,8 @@ func Marked() Action { return Action{marked: true} }
 // forgotten, the coordinator occasionally calls the check after a commit.
 //
 // tx may be any transaction on the participant's database. On SQLite, call Mark first, because a
-// transaction that has already read may be unable to write. On PostgreSQL, Config.LockTimeout bounds
-// the lock waits of tx from then on. On MySQL, a deadlock in a later statement rolls the mark back.
+// transaction that has already read may be unable to write. On MySQL, a deadlock in a later
+// statement rolls the mark back.
 func (p *Participant) Mark(ctx context.Context, tx *sql.Tx, transaction string) error {
 	if !protocol.ValidID(transaction) {
 		return fmt.Errorf("participant: %q is not a UUIDv7 in canonical form", protocol.Clip(transaction, 64))
@@ -48,7 +48,7 @@ func (p *Participant) Mark(ctx context.Context, tx *sql.Tx, transaction string) 
 		return errors.New("participant: the coordinator has no way to check the mark: add Marked() to Config.Actions")
 	}
 	c := Call{Transaction: transaction, Branch: markBranch}
-	step, err := p.actions.Enter(ctx, tx, c.as(outcome.Mark))
+	step, err := p.actions.EnterAsGuest(ctx, tx, c.as(outcome.Mark))
 	if err == nil && step.Response.Value != outcome.Yes || errors.Is(err, ErrStale) {
 		err = ErrEnded
 	}

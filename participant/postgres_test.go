@@ -41,6 +41,8 @@ func TestPostgreSQLSuiteOnASharedServer(t *testing.T) {
 		{"serialization failures are retried", serializationFailures},
 		{"the listing names cluster and age", postgresListing},
 		{"lock waits time out", lockWaits},
+		{"functions cannot swallow lock timeouts", functionsCannotSwallowLockTimeouts},
+		{"a mark keeps the lock timeout", markKeepsTheLockTimeout},
 		{"a duplicate writes back no older state", olderState},
 		{"a forgotten row is deleted after a snapshot", forgottenBehindSnapshot},
 		{"a state of a newer version", unknownState},

@@ -126,7 +126,11 @@ func (p *Participant) workOrRefuse(ctx context.Context, c *Call, call *backend.C
 
 // vote runs the service's Prepare. If discard is set, the caller must roll the work back and then record the vote.
 func (p *Participant) vote(ctx context.Context, tx *sql.Tx, c *Call) (v backend.Vote, discard bool, err error) {
-	results, err := p.handle(ctx, tx, c)
+	var results []json.RawMessage
+	err = p.tableOf(c).RunWork(ctx, tx, func() (err error) {
+		results, err = p.handle(ctx, tx, c)
+		return err
+	})
 	if err == nil {
 		var reason string
 		reason, err = p.tableOf(c).CheckWork(ctx, tx)

@@ -143,7 +143,11 @@ func (p *Participant) replay(ctx context.Context, c *Call, b *openBranch) error 
 func (p *Participant) executeOne(ctx context.Context, c *Call, b *openBranch, operations []json.RawMessage) (json.RawMessage, error) {
 	branch := c.branch(operations)
 	branch.OnePhase, branch.Executed = false, len(operations)-1
-	result, err := p.executor.Execute(ctx, b.tx.SQL, branch)
+	var result json.RawMessage
+	err := p.branches.RunWork(ctx, b.tx.SQL, func() (err error) {
+		result, err = p.executor.Execute(ctx, b.tx.SQL, branch)
+		return err
+	})
 	if err == nil {
 		err = p.branches.CheckStillGuarded(ctx, b.tx.SQL)
 	}

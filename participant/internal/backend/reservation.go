@@ -40,7 +40,7 @@ func (b *Backend) FinishRow(ctx context.Context, c *Call, configure string) (res
 		if err := exec(ctx, tx, "configure the local transaction", configure); err != nil {
 			return err
 		}
-		err := run(ctx, tx, c.Kind, recordOf(operations))
+		err := b.RunWork(ctx, tx, func() error { return run(ctx, tx, c.Kind, recordOf(operations)) })
 		if err != nil && !b.Dialect.Retryable(err) {
 			// The error is deliberately not wrapped. Otherwise a lock timeout in the work could be taken for a lock
 			// timeout on the branch's row, and a refusal could be taken for a vote.

@@ -1,0 +1,75 @@
+// Package pghandler has the SQL that keeps Assent's lock timeouts away from the exception handlers of PostgreSQL functions.
+//
+// EXCEPTION WHEN OTHERS catches a lock timeout, so a function could skip its write while its transaction commits. It does
+// not catch a statement timeout. Work therefore runs in one of two ways:
+//
+//	the database has a handler    Lift, then the work    a lock wait ends with the statement timeout
+//	it had none a moment ago      the work, then Check   a lock wait ends with the lock timeout
+//
+// Searching the catalog before all work would be too slow, so callers cache the result, and a migration can make it
+// outdated. Check closes that gap. Work that has met a lock timeout has taken at least that long, so only slow work pays
+// for a new search.
+//
+// Lifting the lock timeout in every database would be simpler, but then nothing could limit lock waits without also
+// limiting slow statements.
+package pghandler
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+)
+
+// UserFunctions is a FROM clause with a WHERE clause, for the functions that the database's users have added. Their OIDs
+// begin at 16384. A condition on them must follow, and then END. The CASE spares that condition Assent's own functions.
+const UserFunctions = `FROM pg_catalog.pg_proc WHERE oid >= 16384 AND
+	CASE WHEN pronamespace::regnamespace::text IN ('assent_v1', 'assent_local', 'assent_change') THEN false ELSE `
+
+// Functions is a FROM clause with a WHERE clause, for the functions that may catch a lock timeout. In a language that an
+// extension has added, such as PL/Python, any function may. assent_v1.begin_work repeats this condition.
+const Functions = UserFunctions + `prolang >= 16384
+	OR prosrc ~* 'exception.*when.*[[:<:]](others|lock_not_available|object_not_in_prerequisite_state|55P03|55000)[[:>:]]' END`
+
+// Exists is an SQL condition that holds if the database has any of Functions.
+const Exists = `EXISTS (SELECT ` + Functions + `)`
+
+// Lifetime is how long the result of Exists may be cached.
+const Lifetime = 10 * time.Second
+
+// Lift returns a statement that turns a lock timeout off for the rest of the transaction. If the work has set another
+// timeout itself, that timeout stays.
+func Lift(timeout time.Duration) string {
+	return `SELECT pg_catalog.set_config('lock_timeout', '0', true) WHERE pg_catalog.current_setting('lock_timeout')::interval = ` +
+		interval(max(timeout, time.Millisecond))
+}
+
+// The times from which Check can measure.
+const (
+	SinceBegin   = `pg_catalog.transaction_timestamp()`
+	SinceRequest = `pg_catalog.statement_timestamp()` // for several statements in one string
+)
+
+// Plain SQL cannot raise an error, so Check reads this setting, which does not exist.
+const missingSetting = "assent.a_function_may_have_caught_a_lock_timeout"
+
+// Check returns a statement that fails if the timeout has passed since a given time, and the database has any of Functions.
+// The subquery makes the server test the time first.
+func Check(since string, timeout time.Duration) string {
+	return `SELECT pg_catalog.current_setting('` + missingSetting + `') ` + Functions +
+		` AND (SELECT pg_catalog.clock_timestamp() - ` + since + ` >= ` + interval(timeout) + `)`
+}
+
+// CheckFailed reports whether err is the error that Check provokes.
+func CheckFailed(err error) bool {
+	var server interface {
+		error
+		SQLState() string
+	}
+	return errors.As(err, &server) && strings.Contains(server.Error(), missingSetting)
+}
+
+// Caught explains why work is undone after a failed Check.
+const Caught = "a function that was added or changed just now may have caught a lock timeout"
+
+func interval(d time.Duration) string { return fmt.Sprintf("interval '%d ms'", d.Milliseconds()) }

@@ -1,0 +1,98 @@
+package postgres
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/assent-tx/assent/internal/sdk/pghandler"
+)
+
+// handlerCache remembers whether the database has a function that may catch a lock timeout; see package pghandler.
+type handlerCache struct {
+	none   atomic.Bool
+	readAt atomic.Pointer[time.Time]
+}
+
+// refresh searches the catalog, unless that was done recently. A role that may not read the catalog must assume a handler.
+func (c *handlerCache) refresh(ctx context.Context, tx *sql.Tx) error {
+	if at := c.readAt.Load(); at != nil && time.Since(*at) < pghandler.Lifetime {
+		return nil
+	}
+	var readable bool
+	err := tx.QueryRowContext(ctx, `SELECT pg_catalog.has_table_privilege('pg_catalog.pg_proc', 'SELECT')`).Scan(&readable)
+	none := false
+	if err == nil && readable {
+		err = tx.QueryRowContext(ctx, `SELECT NOT `+pghandler.Exists).Scan(&none)
+	}
+	if err != nil {
+		return fmt.Errorf("look for functions with exception handlers: %w", err)
+	}
+	c.none.Store(none)
+	c.readAt.Store(new(time.Now()))
+	return nil
+}
+
+// explain returns err, unless err comes from a failed pghandler.Check. The cache is then outdated, and the result is a
+// lock timeout.
+func (c *handlerCache) explain(err error) error {
+	if !pghandler.CheckFailed(err) {
+		return err
+	}
+	c.readAt.Store(nil)
+	return caughtError{}
+}
+
+type caughtError struct{}
+
+func (caughtError) Error() string    { return pghandler.Caught }
+func (caughtError) SQLState() string { return lockNotAvailable }
+
+// ShieldWork implements backend.Shielder.
+func (d driver) ShieldWork(ctx context.Context, tx *sql.Tx, work func() error) error {
+	if err := d.handlers.refresh(ctx, tx); err != nil {
+		return err
+	}
+	timeout := d.B.Timeouts.Lock
+	if !d.handlers.none.Load() {
+		if _, err := tx.ExecContext(ctx, pghandler.Lift(timeout)); err != nil {
+			return err
+		}
+		return work()
+	}
+	began := time.Now()
+	err := work()
+	if time.Since(began) < timeout.Truncate(time.Millisecond) {
+		return err
+	}
+	// The work's error is checked too, because it may be a vote.
+	_, checked := tx.ExecContext(ctx, pghandler.Check(pghandler.SinceBegin, 0))
+	if pghandler.CheckFailed(checked) {
+		return d.handlers.explain(checked)
+	}
+	return cmp.Or(err, checked)
+}
+
+// KeepLockTimeout implements backend.Shielder.
+func (driver) KeepLockTimeout(ctx context.Context, tx *sql.Tx, f func() error) error {
+	var timeout string
+	if err := tx.QueryRowContext(ctx, `SELECT current_setting('lock_timeout')`).Scan(&timeout); err != nil {
+		return err
+	}
+	if err := f(); err != nil {
+		return err
+	}
+	_, err := tx.ExecContext(ctx, `SELECT set_config('lock_timeout', $1, true)`, timeout)
+	return err
+}
+
+// shieldStatements is like ShieldWork, for statements that are sent in one string.
+func (d driver) shieldStatements(statements string) string {
+	if d.handlers.none.Load() {
+		return statements + "; " + pghandler.Check(pghandler.SinceRequest, d.B.Timeouts.Lock)
+	}
+	return pghandler.Lift(d.B.Timeouts.Lock) + "; " + statements
+}

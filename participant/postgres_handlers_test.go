@@ -1,0 +1,69 @@
+//go:build integration
+
+package participant_test
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+	"testing"
+	"time"
+
+	"github.com/assent-tx/assent/internal/test/support/testkit"
+	"github.com/assent-tx/assent/participant"
+)
+
+// While a row stays locked, work that needs the row cannot succeed, even if its function catches every error.
+func functionsCannotSwallowLockTimeouts(t *testing.T, s *postgres) {
+	work := func(ctx context.Context, tx *sql.Tx) error {
+		_, err := tx.ExecContext(ctx, `SELECT credit()`)
+		return err
+	}
+	for way := range ways {
+		db := openPostgres(t, s.database(t))
+		_, err := db.Exec(`CREATE TABLE payee AS SELECT 100 AS balance; CREATE FUNCTION credit() RETURNS void LANGUAGE sql AS ''`)
+		testkit.NoError(t, err)
+		p := start(t, db, func(c *participant.Config) {
+			doing(way, func(ctx context.Context, tx *sql.Tx, _ participant.Branch) ([]json.RawMessage, error) {
+				return nil, work(ctx, tx)
+			})(c)
+			c.LockTimeout, c.StatementTimeout = 100*time.Millisecond, time.Second
+		})
+		first := prepareCall(id(1), `1`)
+		first.OnePhase = true
+		vote(t, p, first, "yes")
+		_, err = db.Exec(`CREATE OR REPLACE FUNCTION credit() RETURNS void LANGUAGE plpgsql AS
+			'BEGIN UPDATE payee SET balance = balance + 30; EXCEPTION WHEN OTHERS THEN END'`)
+		testkit.NoError(t, err)
+		held, err := db.Begin()
+		testkit.NoError(t, err)
+		_, err = held.Exec(`SELECT FROM payee FOR UPDATE`)
+		testkit.NoError(t, err)
+		for n := range int64(2) { // only the second prepare knows of the handler
+			call := prepareCall(id(2+n), `1`)
+			call.OnePhase = true
+			if v, err := p.Prepare(t.Context(), of(call)); err == nil && !v.Retryable {
+				t.Errorf("%s: voted %+v; want a retryable no, or no vote", way, v)
+			}
+		}
+		testkit.NoError(t, held.Rollback())
+	}
+}
+
+func markKeepsTheLockTimeout(t *testing.T, s *postgres) {
+	db := openPostgres(t, s.database(t))
+	p := start(t, db, func(c *participant.Config) {
+		ways["prepare"](c)
+		c.Actions = map[string]participant.Action{"check": participant.Marked()}
+	})
+	tx, err := db.Begin()
+	testkit.NoError(t, err)
+	defer func() { _ = tx.Rollback() }()
+	_, err = tx.Exec(`SET LOCAL lock_timeout = '1min'`)
+	testkit.NoError(t, err)
+	testkit.NoError(t, p.Mark(t.Context(), tx, id(1)))
+	var timeout string
+	if err := tx.QueryRow(`SHOW lock_timeout`).Scan(&timeout); err != nil || timeout != "1min" {
+		t.Errorf("after the mark, lock_timeout is %s, %v", timeout, err)
+	}
+}
