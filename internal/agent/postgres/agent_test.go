@@ -61,6 +61,9 @@ func TestAgentSuiteOnASharedServer(t *testing.T) {
 		"a commit overtakes prepares": commitOvertakesPrepares, "own votes": ownVotes,
 		"stalled sessions are ended": stalledSessionsAreEnded, "update of a view is rejected": updateOfViewIsRejected,
 		"queries may write": queriesMayWrite, "writes follow queries outside savepoints": writesFollowQueriesOutsideSavepoints,
+		"functions cannot swallow lock timeouts": functionsCannotSwallowLockTimeouts, "slow work is not refused": slowWorkIsNotRefused,
+		"warns of functions": warnsOfFunctions, "the fast path runs statements once": fastPathRunsStatementsOnce,
+		"the fast path restores settings": fastPathRestoresSettings, "the fast path keeps checks deferred": fastPathKeepsChecksDeferred,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, b) })
 	}

@@ -106,6 +106,14 @@ func (s *Settings) CheckOperations(ctx context.Context, log *slog.Logger) (repor
 	if err != nil {
 		return report, err
 	}
+	operations, err := s.StatementTexts(sqlagent.PostgreSQL)
+	if err != nil {
+		return report, err
+	}
+	if warning := d.handlerWarning(ctx, s.IsolationLevel()); warning != "" && (len(operations) > 0 || s.AllowSQL) {
+		report.Warnings = append(report.Warnings, warning)
+	}
+	report.Warnings = append(report.Warnings, d.notificationWarnings(ctx, operations)...)
 	warnings, err := d.tableWarnings(ctx)
 	report.Warnings = append(report.Warnings, warnings...)
 	return report, err

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -17,7 +18,7 @@ import (
 type engine struct {
 	worker  *worker
 	groups  *pgxpool.Pool // one connection
-	schema  schemaCache
+	schema  *schemaCache
 	checked checkedTexts
 	tables  sqlagent.TablesFunc
 
@@ -29,17 +30,29 @@ func (e *engine) Tables(ctx context.Context, s *sqlagent.Statement) ([]sqlagent.
 	return e.tables(ctx, s)
 }
 
-// optionalLockWait is how long an optional rehearsal waits for a lock. Other calls for the same keys wait just as long.
-const optionalLockWait = 100 * time.Millisecond
+const (
+	// optionalLockWait is how long an optional rehearsal waits for a lock. Other calls for the same keys wait just as long.
+	optionalLockWait = 100 * time.Millisecond
+	// optionalStatementWait replaces optionalLockWait if a function could catch a lock timeout. It is longer, because it
+	// also abandons a rehearsal that is merely slow.
+	optionalStatementWait = 400 * time.Millisecond
+)
 
 // freshSettings returns the statements for a step that resets the settings. The end of the rehearsal undoes them.
-func (e *engine) freshSettings(step sqlagent.Step, reset string) string {
-	lockTimeout := e.lockTimeout
-	if step.Optional {
-		lockTimeout = min(lockTimeout, optionalLockWait, e.statementTimeout/2)
+func (e *engine) freshSettings(step sqlagent.Step, reset string, facts schemaFacts) string {
+	lock, statement := e.lockTimeout, e.statementTimeout
+	switch {
+	case step.Optional && facts.noHandlers:
+		lock = min(lock, optionalLockWait, statement/2)
+	case step.Optional:
+		statement = min(statement, optionalStatementWait)
 	}
-	return fmt.Sprintf(`%s; SET LOCAL lock_timeout = %d; SET LOCAL statement_timeout = %d`,
-		reset, max(lockTimeout.Milliseconds(), 1), max(e.statementTimeout.Milliseconds(), 1))
+	lockMs := max(lock.Milliseconds(), 1)
+	if !facts.noHandlers {
+		lockMs = 0
+	}
+	timeouts := fmt.Sprintf(`SET LOCAL lock_timeout = %d; SET LOCAL statement_timeout = %d`, lockMs, max(statement.Milliseconds(), 1))
+	return strings.Join(slices.Concat([]string{reset}, facts.initialModes(), []string{timeouts}), "; ")
 }
 
 // MayDefer implements sqlagent.Engine.
@@ -52,8 +65,10 @@ const endWork = checkConstraints + "; " + deferConstraints + "; " + discardTempo
 // RunAlone implements sqlagent.Engine.
 func (e *engine) RunAlone(ctx context.Context, tx *sql.Tx, locks sqlagent.KeyLocks, steps []sqlagent.Step) ([]sqlagent.Result, error) {
 	results := make([]sqlagent.Result, len(steps))
+	var facts schemaFacts
 	err := onCleanSession(ctx, tx, func(ctx context.Context, conn *pgx.Conn) (err error) {
 		pg := conn.PgConn()
+		facts = e.schema.refreshed(ctx, pg)
 		if slices.ContainsFunc(steps, sqlagent.Step.NeedsReset) {
 			pg.CustomData()[needsReset] = true
 		}
@@ -68,7 +83,6 @@ func (e *engine) RunAlone(ctx context.Context, tx *sql.Tx, locks sqlagent.KeyLoc
 				return fmt.Errorf("%w: %w", sqlagent.ErrKeyLocks, err)
 			}
 		}
-		facts := e.schema.current()
 		for i, step := range steps {
 			if facts.forgetsKeysAt(steps, i) {
 				if err := pg.Exec(ctx, forgetKeys).Close(); err != nil {
@@ -79,17 +93,21 @@ func (e *engine) RunAlone(ctx context.Context, tx *sql.Tx, locks sqlagent.KeyLoc
 				return err
 			}
 			if step.ResetsSettings {
-				if err := pg.Exec(ctx, e.freshSettings(step, reset)).Close(); err != nil {
+				if err := pg.Exec(ctx, e.freshSettings(step, reset, facts)).Close(); err != nil {
 					return err
 				}
 			}
 		}
-		return pg.Exec(ctx, endWork+restoreBeforeEnd(tx, pg)).Close()
+		end := append([]string{endWork}, facts.initialModes()...) // the real work may follow a rehearsal
+		return pg.Exec(ctx, strings.Join(end, "; ")+restoreBeforeEnd(tx, pg)).Close()
 	})
-	if err != nil {
-		return nil, sqlagent.WithCause(e.worker.classify(ctx, tx, err), err)
+	switch {
+	case err == nil:
+		return results, nil
+	case sqlState(err) == canceled && !facts.noHandlers && len(steps) > 0 && steps[0].Optional: // see optionalStatementWait
+		return nil, sqlagent.WithCause(sqlagent.Conflict(sqlagent.ClassLockTimeout, "%s, retryable: %v", canceled, err), err)
 	}
-	return results, nil
+	return nil, sqlagent.WithCause(e.worker.classify(ctx, tx, err), err)
 }
 
 func runStep(ctx context.Context, conn *pgx.Conn, step sqlagent.Step) (sqlagent.Result, error) {

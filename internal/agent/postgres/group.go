@@ -6,19 +6,26 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
 	"github.com/assent-tx/assent/internal/sdk/agentlink"
+	"github.com/assent-tx/assent/internal/sdk/pghandler"
 )
 
+const groupLockWait = 50 * time.Millisecond
+
 // groupTimeouts are short. Work that exceeds them runs alone.
-var groupTimeouts = fmt.Sprintf(`set_config('lock_timeout', '50', true), set_config('statement_timeout', '200', true),
-	set_config('idle_in_transaction_session_timeout', '%d', true)`, sqlagent.GroupIdleLimit.Milliseconds())
+var groupTimeouts = fmt.Sprintf(`set_config('lock_timeout', '%d', true), set_config('statement_timeout', '200', true),
+	set_config('idle_in_transaction_session_timeout', '%d', true)`, groupLockWait.Milliseconds(), sqlagent.GroupIdleLimit.Milliseconds())
 
 var (
+	liftGroupTimeout  = pghandler.Lift(groupLockWait)
+	checkGroupTimeout = pghandler.Check(pghandler.SinceBegin, groupLockWait)
+
 	setTimeouts = configure(groupTimeouts)
 	// groupSettings runs after resetSettings on a direct connection. It restores the role and the group's timeouts.
 	groupSettings = configure(loginSettings, groupTimeouts)
@@ -55,6 +62,7 @@ type groupTx struct {
 	prepared map[string]*pgconn.StatementDescription // by text; without a name behind a pooler
 	current  map[string]bool                         // the prepared statements that this transaction has found up to date
 	pending  []string                                // statements that the next pipeline must begin with
+	unmerged bool                                    // a call has run its own statements, which may have run the user's functions
 
 	// An optimistic transaction saves a round trip by sending lockKeys with its first work. If lockKeys fails,
 	// nothing else has run.
@@ -76,6 +84,7 @@ func (e *engine) RunGroup(ctx context.Context, resets bool, f func(sqlagent.Grou
 		pg.CustomData()[groupStatements] = prepared
 	}
 	err = e.attemptGroup(ctx, groupTx{conn: conn.Conn(), prepared: prepared}, resets, f)
+	e.schema.forgetIfOutdated(err)
 	if err != nil || len(prepared) > maxTexts {
 		drop(pg)
 	}
@@ -90,7 +99,7 @@ func (e *engine) attemptGroup(ctx context.Context, blank groupTx, resets bool, f
 		e.checked = checkedTexts{}
 	}
 	blank.facts, blank.reset, blank.checked = e.schema.refreshed(ctx, pg), directReset, e.checked
-	opening := []string{beginGroup, setTimeouts, logTransaction, deferConstraints, setSavepoint}
+	opening := []string{beginGroup, setTimeouts, logTransaction, setSavepoint}
 	first := opening
 	if pooled := sharedSessionOf(pg); pooled != nil && resets {
 		pooled.names.refresh(ctx, pg)
@@ -178,6 +187,7 @@ func (tx *groupTx) try(ctx context.Context, rows []agentlink.Statement, work []*
 		return err
 	}
 	merged, rest := sqlagent.Merge(work)
+	tx.unmerged = tx.unmerged || len(rest) > 0
 	boundMerged, err := tx.bindMerged(ctx, merged)
 	if err != nil {
 		return err
@@ -229,9 +239,7 @@ func (tx *groupTx) separated(w *sqlagent.Work, bound []boundStatement) (all []bo
 		}
 	}
 	for n, step := range w.Steps {
-		if tx.facts.forgetsKeysAt(w.Steps, n) {
-			add(forgetKeys)
-		}
+		add(tx.beforeStep(w.Steps, n)...)
 		for i := range step.Statements {
 			avoids, allows := planningAround(step, i)
 			if avoids {
@@ -274,7 +282,7 @@ func (tx *groupTx) prepareOwn(ctx context.Context, statements []agentlink.Statem
 	for _, text := range [...]string{
 		beginGroup, setTimeouts, logTransaction, forgetKeys, checkConstraints, deferConstraints, resetSettings, groupSettings,
 		setSavepoint, keepWork, discardTemporary, commitGroup, useKeys, saveAndUseKeys, restorePlanner, beginChecks, beginMerged,
-		vetoCommit, resetUnlessIntact, avoidScans, allowScans,
+		vetoCommit, resetUnlessIntact, avoidScans, allowScans, liftGroupTimeout, checkGroupTimeout,
 	} {
 		if err := tx.prepare(ctx, text); err != nil {
 			return err
@@ -396,10 +404,8 @@ func (tx *groupTx) readWork(p *pgconn.Pipeline, work []*sqlagent.Work) error {
 func (tx *groupTx) readCall(p *pgconn.Pipeline, w *sqlagent.Work) (err error) {
 	w.Results = make([]sqlagent.Result, len(w.Steps))
 	for i := 0; i < len(w.Steps) && err == nil; i++ {
-		if tx.facts.forgetsKeysAt(w.Steps, i) {
-			if _, err := skipResults(p, 1); err != nil {
-				return err
-			}
+		if _, err := skipResults(p, len(tx.beforeStep(w.Steps, i))); err != nil {
+			return err
 		}
 		w.Results[i], err = w.Steps[i].Run(func(statement int, r *sqlagent.StatementResult) error {
 			return readStatement(p, w.Steps[i], statement, r)
@@ -437,14 +443,18 @@ func (tx *groupTx) Commit(ctx context.Context, closing []agentlink.Statement) er
 	if err := tx.prepareOwn(ctx, closing); err != nil {
 		return err
 	}
+	ending := []string{discardTemporary, commitGroup}
+	if tx.unmerged {
+		ending = append(tx.beforeCommit(), ending...)
+	}
 	return tx.exchange(ctx, func(p *pgconn.Pipeline) {
 		tx.sendOwn(p, useKeys, nil)
 		for _, s := range closing {
 			tx.sendOwn(p, s.SQL, s.Params)
 		}
-		tx.sendAll(p, []string{discardTemporary, commitGroup})
+		tx.sendAll(p, ending)
 	}, func(p *pgconn.Pipeline) error {
-		tag, err := skipResults(p, 1+len(closing)+2)
+		tag, err := skipResults(p, 1+len(closing)+len(ending))
 		if err == nil && (tag.String() != "COMMIT" || tx.conn.IsClosed()) { // see OnNotice in configureSessions
 			return errUnconfirmed
 		}

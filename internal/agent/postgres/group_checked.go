@@ -146,6 +146,9 @@ func (tx checkingTx) TryAndCommit(
 	for _, s := range closing {
 		r.add(requested{boundStatement: boundStatement{text: s.SQL, args: s.Params}})
 	}
+	if len(rest) > 0 {
+		r.addTexts(tx.beforeCommit()...)
+	}
 	tx.pending = undo
 	return tx.classify(tx.runChecked(ctx, r))
 }

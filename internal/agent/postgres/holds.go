@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
+	"github.com/assent-tx/assent/internal/sdk/pghandler"
 )
 
 // holdLockWait is how long expiry waits for a lock. It is longer than a group keeps its locks.
@@ -42,6 +43,27 @@ func beginExpiry(ctx context.Context, db *sql.DB) (*sql.Tx, error) {
 	err = onCleanSession(ctx, tx, func(ctx context.Context, conn *pgx.Conn) error {
 		conn.PgConn().CustomData()[needsReset] = true // a trigger may run
 		return conn.PgConn().Exec(ctx, expirySettings).Close()
+	})
+	if err != nil {
+		return nil, errors.Join(err, tx.Rollback())
+	}
+	return tx, nil
+}
+
+// beginReturn is beginExpiry for a transaction that may fire the user's triggers. If a function could catch a lock timeout,
+// the statement timeout takes its place. No client waits for this transaction, so it can afford to search the catalog.
+func (e *engine) beginReturn(ctx context.Context, db *sql.DB) (*sql.Tx, error) {
+	tx, err := beginExpiry(ctx, db)
+	if err != nil {
+		return nil, err
+	}
+	err = onCleanSession(ctx, tx, func(ctx context.Context, conn *pgx.Conn) error {
+		text := fmt.Sprintf(`SELECT set_config('lock_timeout', '0', true), set_config('statement_timeout', '%d', true)`,
+			max(e.statementTimeout.Milliseconds(), 1))
+		if e.schema.refreshed(ctx, conn.PgConn()).noHandlers {
+			text += ` WHERE ` + pghandler.Exists
+		}
+		return conn.PgConn().Exec(ctx, text).Close()
 	})
 	if err != nil {
 		return nil, errors.Join(err, tx.Rollback())

@@ -1,13 +1,8 @@
 package postgres
 
 import (
-	"context"
 	"slices"
 	"strings"
-	"sync/atomic"
-	"time"
-
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
 )
@@ -21,19 +16,23 @@ import (
 // precedes only work whose text calls currval or lastval.
 const forgetKeys = `DISCARD SEQUENCES`
 
-var (
-	checkDeferred = []string{checkConstraints, deferConstraints}
-	directReset   = []string{resetSettings, groupSettings}
-)
+// restoreImmediate follows deferConstraints, which also defers the constraints that are initially immediate. PostgreSQL has
+// no statement that restores the initial modes. A name can stand for several constraints in its schema, and stays deferred
+// if one of them is initially deferred. The block looks the names up each time, because a dropped name would be an error.
+const restoreImmediate = `DO $$DECLARE names text := (SELECT string_agg(name, ', ') FROM (
+		SELECT format('%s.%I', connamespace::regnamespace, conname) AS name FROM pg_catalog.pg_constraint
+		WHERE condeferrable AND has_schema_privilege(connamespace, 'USAGE') AND NOT pg_is_other_temp_schema(connamespace)
+		GROUP BY connamespace, conname HAVING NOT bool_or(condeferred)) AS immediate);
+	BEGIN IF names IS NOT NULL THEN EXECUTE 'SET CONSTRAINTS ' || names || ' IMMEDIATE'; END IF; END$$`
 
-// schemaFacts is what is known of a database's schema. The zero value is always safe.
-type schemaFacts struct {
-	// noDeferrable is true if the database has no deferrable constraint. If such a constraint has been added since, the
-	// group's commit still checks it. If the commit fails, the calls run alone.
-	noDeferrable bool
-	keepsKeys    bool // a sequence caches values, and no function, column default or view calls currval or lastval
-	runsBlocks   bool // the role may run DO
-	readAt       time.Time
+var directReset = []string{resetSettings, groupSettings}
+
+// initialModes returns the statements that must follow deferConstraints, if more work follows in the transaction.
+func (f schemaFacts) initialModes() []string {
+	if f.someImmediate && f.runsBlocks {
+		return []string{restoreImmediate}
+	}
+	return nil
 }
 
 // forgetsKeysAt reports whether forgetKeys must precede steps[i]. Only the first step of a phase or of a
@@ -51,67 +50,45 @@ func mayReadKeys(step sqlagent.Step) bool {
 	return !step.Control && (!step.Contained || slices.ContainsFunc(step.Statements, inserts))
 }
 
+// beforeStep returns the statements that precede steps[i] in a group.
+func (tx *groupTx) beforeStep(steps []sqlagent.Step, i int) (texts []string) {
+	if tx.facts.forgetsKeysAt(steps, i) {
+		texts = append(texts, forgetKeys)
+	}
+	if !tx.facts.noHandlers && len(steps[i].Statements) > 0 {
+		texts = append(texts, liftGroupTimeout)
+	}
+	return texts
+}
+
 // afterStep returns the statements that follow a step in a group.
 func (tx *groupTx) afterStep(step sqlagent.Step) []string {
 	if step.ResetsSettings {
-		return tx.reset
+		return slices.Concat(tx.reset, tx.facts.initialModes())
 	}
 	return nil
 }
 
 // after returns the statements that end a call's work in a group as a commit would.
-func (tx *groupTx) after(w *sqlagent.Work) []string {
+func (tx *groupTx) after(w *sqlagent.Work) (texts []string) {
 	check := !tx.facts.noDeferrable && slices.ContainsFunc(w.Steps, func(step sqlagent.Step) bool { return len(step.Statements) > 0 })
-	switch reset := slices.ContainsFunc(w.Steps, sqlagent.Step.NeedsReset); {
-	case check && reset:
-		return slices.Concat(checkDeferred, tx.reset)
-	case check:
-		return checkDeferred
-	case reset:
-		return tx.reset
+	if check {
+		texts = append(texts, checkConstraints, deferConstraints)
 	}
-	return nil
+	if slices.ContainsFunc(w.Steps, sqlagent.Step.NeedsReset) {
+		texts = append(append(texts, discardTemporary), tx.reset...)
+	}
+	if check { // after the reset, because the call's role may not see every schema
+		texts = append(texts, tx.facts.initialModes()...)
+	}
+	return texts
 }
 
-const (
-	// The OIDs of users' objects begin at 16384.
-	readSchemaFacts = `SELECT NOT EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgdeferrable),
-		EXISTS (SELECT FROM pg_catalog.pg_sequence WHERE seqcache > 1) AND NOT EXISTS (
-		SELECT FROM pg_catalog.pg_proc WHERE oid >= 16384 AND prosrc ~* 'currval|lastval'
-		UNION ALL SELECT FROM pg_catalog.pg_proc p WHERE oid >= 16384 AND prosrc = '' AND p::text ~ ` + callsKeyReader + `
-		UNION ALL SELECT FROM pg_catalog.pg_attrdef WHERE adbin::text ~ ` + callsKeyReader + `
-		UNION ALL SELECT FROM pg_catalog.pg_rewrite WHERE oid >= 16384 AND ev_action::text ~ ` + callsKeyReader + `),
-		EXISTS (SELECT FROM pg_catalog.pg_language WHERE lanname = 'plpgsql' AND has_language_privilege(oid, 'USAGE'))`
-	// callsKeyReader is a pattern for a stored expression that calls currval or lastval. Matching the stored form
-	// avoids pg_get_expr, which can wait for a table's lock.
-	callsKeyReader = `(SELECT format(':funcid (%s|%s) ', 'pg_catalog.currval'::regproc::oid, 'pg_catalog.lastval'::regproc::oid))`
-
-	schemaFactsLifetime = 10 * time.Second
-)
-
-// schemaCache has the latest schemaFacts.
-type schemaCache struct{ latest atomic.Pointer[schemaFacts] }
-
-// current returns the zero value unless the facts are recent.
-func (c *schemaCache) current() schemaFacts {
-	if f := c.latest.Load(); f != nil && time.Since(f.readAt) < schemaFactsLifetime {
-		return *f
+// beforeCommit returns the statements that precede the COMMIT of a group in which a call has run its own statements. They
+// matter only if the schema has changed since its facts were read. The commit itself then runs a new deferred trigger.
+func (tx *groupTx) beforeCommit() []string {
+	if tx.facts.noHandlers {
+		return []string{checkGroupTimeout, liftGroupTimeout}
 	}
-	return schemaFacts{}
-}
-
-// refreshed returns recent facts. pg must not be in a transaction, because the query would abort that transaction if
-// the role cannot read the catalog.
-func (c *schemaCache) refreshed(ctx context.Context, pg *pgconn.PgConn) schemaFacts {
-	if f := c.current(); !f.readAt.IsZero() {
-		return f
-	}
-	f := schemaFacts{readAt: time.Now()}
-	if result := pg.ExecParams(ctx, readSchemaFacts, nil, nil, nil, nil).Read(); result.Err == nil {
-		f.noDeferrable = string(result.Rows[0][0]) == "t"
-		f.keepsKeys = string(result.Rows[0][1]) == "t"
-		f.runsBlocks = string(result.Rows[0][2]) == "t"
-	}
-	c.latest.Store(&f)
-	return f
+	return []string{liftGroupTimeout}
 }

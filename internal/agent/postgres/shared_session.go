@@ -49,6 +49,11 @@ const (
 		WHERE coalesce(pg_catalog.current_setting(key, true), '') <> value`
 )
 
+// stashedSettings is the setting in which the fast path keeps the watched settings, because it cannot wait to read them.
+const stashedSettings = `'assent.settings'`
+
+var restoreStashed = fmt.Sprintf(restoreSettings, `pg_catalog.current_setting(`+stashedSettings+`)::json`)
+
 // sharedSessionKey is the CustomData key for the sharedSession of a connection through a pooler.
 const sharedSessionKey = "assent shared session"
 
@@ -75,11 +80,21 @@ func sharedSessionOf(pg *pgconn.PgConn) *sharedSession {
 	return s
 }
 
+func (s *sharedSession) watched() string {
+	return strings.Join(slices.Concat(watchedSettings, s.names.list(), roleSettings), ",")
+}
+
+// stashSettings returns the statement that restoreStashed needs. Its effect outlasts PREPARE TRANSACTION.
+func (s *sharedSession) stashSettings() string {
+	return `SELECT set_config(` + stashedSettings + `,
+			json_object_agg(name, coalesce(current_setting(name, true), '') ORDER BY position)::text, false) IS NULL
+		FROM unnest('{` + s.watched() + `}'::text[]) WITH ORDINALITY AS n (name, position)`
+}
+
 // readSettings runs the statements in prefix, and reads the settings. If all is set, the result is a statement that
 // restores the settings after RESET ALL.
 func (s *sharedSession) readSettings(ctx context.Context, pg *pgconn.PgConn, prefix string, all bool) (restore string, err error) {
-	names := strings.Join(slices.Concat(watchedSettings, s.names.list(), roleSettings), ",")
-	results, err := pg.Exec(ctx, prefix+fmt.Sprintf(readSettings, names, all)).ReadAll()
+	results, err := pg.Exec(ctx, prefix+fmt.Sprintf(readSettings, s.watched(), all)).ReadAll()
 	if err != nil {
 		return "", fmt.Errorf("read the session's settings: %w", err)
 	}

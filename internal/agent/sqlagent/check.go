@@ -110,6 +110,21 @@ func (s *Sessions) CheckFile(
 	return report, nil
 }
 
+// StatementTexts returns the SQL of each operation of the file that does not reserve.
+func (s *Sessions) StatementTexts(dialect Dialect) (map[string][]string, error) {
+	file, err := s.readFile(dialect)
+	texts := map[string][]string{}
+	for name, t := range file.operations.handWritten() { // order does not matter: the result is a map
+		if t.reserves() {
+			continue
+		}
+		for _, statement := range t.statements {
+			texts[name] = append(texts[name], statement.SQL)
+		}
+	}
+	return texts, err
+}
+
 // fileCheck is the part of --check that looks at what statements do.
 type fileCheck struct {
 	Examples     ExampleRunner

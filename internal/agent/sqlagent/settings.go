@@ -70,9 +70,9 @@ func (s *Sessions) WithDefaults() Sessions {
 	return c
 }
 
-// isolation returns the isolation level of the branches. Declared operations always have their lock keys, but a
+// IsolationLevel returns the isolation level of the branches. Declared operations always have their lock keys, but a
 // client's SQL may lack them, and one level applies to both.
-func (s *Sessions) isolation() sql.IsolationLevel {
+func (s *Sessions) IsolationLevel() sql.IsolationLevel {
 	switch {
 	case s.Isolation == "repeatable read":
 		return sql.LevelRepeatableRead
@@ -85,7 +85,7 @@ func (s *Sessions) isolation() sql.IsolationLevel {
 // Config returns the SDK's configuration, except for the dialect, the work and the timeouts.
 func (s *Sessions) Config(env *agent.Environment, db *sql.DB) participant.Config {
 	return participant.Config{
-		Service: env.Service, DB: db, Isolation: s.isolation(), MaxOpenBranches: s.MaxOpenBranches, OpenIdle: s.OpenIdle,
+		Service: env.Service, DB: db, Isolation: s.IsolationLevel(), MaxOpenBranches: s.MaxOpenBranches, OpenIdle: s.OpenIdle,
 		Limits: participant.Limits{MaxInFlight: env.MaxInFlight}, Logger: env.Logger, AllowRecreatedTables: s.AllowRecreatedTables,
 	}
 }

@@ -66,6 +66,12 @@ var postgresCases = cases{
 	"a journal is checked as a whole":  journalIsCheckedAsAWhole,
 	"statements follow a changed type": statementsFollowAChangedType,
 	"declared changes follow a type":   declaredChangeFollowsAChangedType,
+
+	"functions cannot swallow lock timeouts": functionsCannotSwallowLockTimeouts,
+	"a rehearsal hides its lock timeout":     rehearsalHidesItsLockTimeout,
+	"the expiry hides its lock timeout":      expiryHidesItsLockTimeout,
+	"immediate constraints stay immediate":   immediateConstraintsStayImmediate,
+	"temporary tables stay in their call":    temporaryTablesStayInTheirCall,
 }
 
 //tiers:race

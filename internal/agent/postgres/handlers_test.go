@@ -1,0 +1,111 @@
+//go:build integration
+
+package postgres
+
+import (
+	"log/slog"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
+	"github.com/assent-tx/assent/participant"
+)
+
+// swallowing has functions that skip their credit to account 2 after any error.
+const swallowing = `
+	CREATE FUNCTION credit() RETURNS bool LANGUAGE plpgsql AS
+		$$ BEGIN UPDATE account SET balance = balance + 30 WHERE id = 2; RETURN true; EXCEPTION WHEN OTHERS THEN RETURN false; END $$;
+	CREATE FUNCTION on_insert() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM credit(); RETURN NULL; END $$;
+	CREATE TABLE early (n int); CREATE TRIGGER credit AFTER INSERT ON early FOR EACH ROW EXECUTE FUNCTION on_insert();
+	CREATE TABLE late (n int);
+	CREATE CONSTRAINT TRIGGER credit AFTER INSERT ON late INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION on_insert()`
+
+// While a row stays locked, a branch whose function needs that row cannot succeed. That also holds directly after the
+// migration that adds the function.
+func functionsCannotSwallowLockTimeouts(t *testing.T, b *fixture) {
+	const deferredTrigger = `CREATE FUNCTION nothing() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+		CREATE CONSTRAINT TRIGGER nothing AFTER INSERT ON effect INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION nothing()`
+	for name, schema := range map[string]struct{ before, after string }{
+		"known": {swallowing, `SELECT`}, "new": {`SELECT`, swallowing}, "new beside a deferred trigger": {deferredTrigger, swallowing},
+	} {
+		for way, c := range map[string]struct {
+			sql string
+			now int
+		}{
+			"query": {`SELECT credit()`, 0}, "executed": {`SELECT credit()`, 1}, "fast path": {`INSERT INTO early VALUES (1)`, 0},
+			"deferred on the fast path": {`INSERT INTO late VALUES (1)`, 0}, "deferred": {`INSERT INTO late VALUES (1) RETURNING n`, 0},
+		} {
+			t.Run(name+"/"+way, func(t *testing.T) {
+				dsn := b.database(t)
+				db := open(t, dsn)
+				mustExec(t, db, schema.before)
+				a := start(t, dsn, func(s *Settings) { s.Isolation, s.StatementTimeout = "read committed", time.Second })
+				a.runBranch(t, 0, "yes", op(take5)) // enables the fast path
+				a.runBranch(t, 0, "yes", op(take5))
+				mustExec(t, db, schema.after)
+				held, err := db.Begin()
+				testkit.NoError(t, err)
+				defer func() { _ = held.Rollback() }()
+				_, err = held.Exec(`SELECT FROM account WHERE id = 2 FOR UPDATE`)
+				testkit.NoError(t, err)
+				if c.now > 0 {
+					a.mustRefuse(t, executeCall(newID(), sqlOp(c.sql)), participant.ReasonExecutionConflict, "")
+				} else if v, err := a.Prepare(t.Context(), prepareCall(newID(), sqlOp(c.sql))); err == nil && !v.Retryable {
+					t.Fatalf("voted %+v; want a retryable no, or no vote", v)
+				}
+				testkit.NoError(t, held.Rollback())
+				a.runBranch(t, c.now, "yes", sqlOp(c.sql))
+				if n := queryValue[int](t, db, `SELECT balance FROM account WHERE id = 2`); n != 100+30 {
+					t.Errorf("the balance is %d after one credit", n)
+				}
+			})
+		}
+	}
+}
+
+// Work that takes longer than the lock timeout has not necessarily waited for a lock.
+func slowWorkIsNotRefused(t *testing.T, b *fixture) {
+	for _, schema := range []string{`SELECT`, swallowing} {
+		dsn := b.database(t)
+		mustExec(t, open(t, dsn), schema)
+		a := start(t, dsn, func(s *Settings) { s.LockTimeout, s.StatementTimeout = 200*time.Millisecond, deadline })
+		slow := sqlOp(`UPDATE account SET note = pg_sleep(0.25)::text WHERE id = 1`)
+		for _, now := range []int{0, 0, 1} { // the second takes the fast path
+			a.runBranch(t, now, "yes", slow)
+		}
+	}
+}
+
+func warnsOfFunctions(t *testing.T, b *fixture) {
+	dsn := b.database(t)
+	db, s := open(t, dsn), &Settings{Connection: agent.Connection{DSN: dsn}}
+	mustExec(t, db, swallowing+`; CREATE FUNCTION ring() RETURNS void LANGUAGE sql AS $$ SELECT pg_notify('jobs', '') $$`)
+	s.Operations = filepath.Join(t.TempDir(), "operations.yaml")
+	writeOperations(t, s.Operations, `operations:
+  call: {locks: [jobs], statements: [{sql: "SELECT Ring()"}]}
+  name: {locks: [jobs], statements: [{sql: "SELECT 'ring()' AS ring"}]}
+  reserve: {locks: [jobs], reserve: [{sql: "SELECT ring()"}], confirm: [], cancel: []}
+`)
+	for isolation, wantWarning := range map[string]bool{"serializable": true, "repeatable read": true, "auto": false} {
+		s.Isolation = isolation
+		var log testkit.LogBuffer
+		a, err := agent.Open(t.Context(), &agent.Settings{Service: "bank", Database: s, Coordinator: "http://127.0.0.1:1"},
+			"http://127.0.0.1:2", nil, slog.New(slog.NewTextHandler(&log, nil)))
+		testkit.NoError(t, err)
+		a.Close()
+		report, err := s.CheckOperations(t.Context(), slog.New(slog.DiscardHandler))
+		testkit.NoError(t, err)
+		warnings := strings.Join(report.Warnings, "\n")
+		for _, text := range []string{log.String(), warnings} {
+			if strings.Contains(text, "credit()") != wantWarning || strings.Contains(text, "assent_v1.") {
+				t.Errorf("at %s: %s", isolation, text)
+			}
+		}
+		if strings.Count(warnings, "notif") == 0 || strings.Count(warnings, "calls ring") != 1 || !strings.Contains(warnings, "operation call") {
+			t.Errorf("want one warning about the notification of call: %s", warnings)
+		}
+	}
+}

@@ -1,0 +1,98 @@
+package postgres
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/assent-tx/assent/internal/sdk/pghandler"
+)
+
+// schemaFacts is what is known of a database's schema. It lets the agent leave out the statements that the schema cannot
+// need. The zero value leaves out none, except those that need a privilege.
+type schemaFacts struct {
+	// noDeferrable is true if the database has no deferrable constraint. If such a constraint has been added since, the
+	// group's commit still checks it. If the commit fails, the calls run alone.
+	noDeferrable   bool
+	someImmediate  bool // a deferrable constraint is initially immediate
+	defersTriggers bool // a trigger of the user's is deferrable, as opposed to a foreign key or a unique constraint
+	keepsKeys      bool // a sequence caches values, and no function, column default or view calls currval or lastval
+	runsBlocks     bool // the role may run DO
+	noHandlers     bool // no function can catch a lock timeout; see package pghandler
+	noFunctions    bool // the user has no function, except in C
+	noRules        bool // the user has no rule, except those that define views
+	readAt         time.Time
+}
+
+const (
+	// The OIDs of users' objects begin at 16384.
+	readSchemaFacts = `SELECT NOT EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgdeferrable),
+		EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgdeferrable AND NOT tginitdeferred),
+		EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgdeferrable AND NOT tgisinternal),
+		EXISTS (SELECT FROM pg_catalog.pg_sequence WHERE seqcache > 1) AND NOT EXISTS (
+		SELECT FROM pg_catalog.pg_proc WHERE oid >= 16384 AND prosrc ~* 'currval|lastval'
+		UNION ALL SELECT FROM pg_catalog.pg_proc p WHERE oid >= 16384 AND prosrc = '' AND p::text ~ ` + callsKeyReader + `
+		UNION ALL SELECT FROM pg_catalog.pg_attrdef WHERE adbin::text ~ ` + callsKeyReader + `
+		UNION ALL SELECT FROM pg_catalog.pg_rewrite WHERE oid >= 16384 AND ev_action::text ~ ` + callsKeyReader + `),
+		EXISTS (SELECT FROM pg_catalog.pg_language WHERE lanname = 'plpgsql' AND has_language_privilege(oid, 'USAGE')),
+		NOT ` + pghandler.Exists + `,
+		NOT EXISTS (SELECT ` + pghandler.UserFunctions + `
+			prolang NOT IN (SELECT oid FROM pg_catalog.pg_language WHERE lanname IN ('c', 'internal')) END),
+		NOT EXISTS (SELECT FROM pg_catalog.pg_rewrite WHERE oid >= 16384 AND rulename <> '_RETURN')`
+	// callsKeyReader is a pattern for a stored expression that calls currval or lastval. Matching the stored form
+	// avoids pg_get_expr, which can wait for a table's lock.
+	callsKeyReader = `(SELECT format(':funcid (%s|%s) ', 'pg_catalog.currval'::regproc::oid, 'pg_catalog.lastval'::regproc::oid))`
+
+	schemaFactsLifetime = pghandler.Lifetime
+)
+
+// schemaCache has the latest schemaFacts.
+type schemaCache struct{ latest atomic.Pointer[schemaFacts] }
+
+// current returns the zero value unless the facts are recent.
+func (c *schemaCache) current() schemaFacts {
+	if f := c.latest.Load(); f != nil && time.Since(f.readAt) < schemaFactsLifetime {
+		return *f
+	}
+	return schemaFacts{}
+}
+
+// forgetIfOutdated reports whether err comes from a failed pghandler.Check. If so, it forgets the facts.
+func (c *schemaCache) forgetIfOutdated(err error) bool {
+	outdated := pghandler.CheckFailed(err)
+	if outdated {
+		c.latest.Store(nil)
+	}
+	return outdated
+}
+
+// refreshed returns recent facts, if it can read them.
+func (c *schemaCache) refreshed(ctx context.Context, pg *pgconn.PgConn) schemaFacts {
+	status := pg.TxStatus()
+	if f := c.current(); !f.readAt.IsZero() || status == 'E' {
+		return f
+	}
+	// The query fails if the role cannot read the catalog, which must not abort the caller's transaction. Any other error
+	// here also fails the caller's next statement.
+	if status == 'T' {
+		if pg.Exec(ctx, `SAVEPOINT assent_facts`).Close() != nil {
+			return schemaFacts{}
+		}
+		defer func() { _ = pg.Exec(ctx, `ROLLBACK TO assent_facts; RELEASE assent_facts`).Close() }()
+	}
+	f := schemaFacts{readAt: time.Now()}
+	result := pg.ExecParams(ctx, readSchemaFacts, nil, nil, nil, nil).Read()
+	if result.Err == nil {
+		for i, fact := range []*bool{
+			&f.noDeferrable, &f.someImmediate, &f.defersTriggers, &f.keepsKeys, &f.runsBlocks, &f.noHandlers, &f.noFunctions, &f.noRules,
+		} {
+			*fact = string(result.Rows[0][i]) == "t"
+		}
+	}
+	if result.Err == nil || sqlState(result.Err) != "" { // a lost connection says nothing about the next attempt
+		c.latest.Store(&f)
+	}
+	return f
+}
