@@ -23,6 +23,16 @@ const swallowing = `
 	CREATE TABLE late (n int);
 	CREATE CONSTRAINT TRIGGER credit AFTER INSERT ON late INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION on_insert()`
 
+// firstVote repeats a prepare until it gets a vote, as the coordinator does.
+func firstVote(t *testing.T, a *database, c *participant.Call) (v participant.Vote) {
+	t.Helper()
+	testkit.Eventually(t, func() (err error) {
+		v, err = a.Prepare(t.Context(), c)
+		return err
+	})
+	return v
+}
+
 // While a row stays locked, a branch whose function needs that row cannot succeed. That also holds directly after the
 // migration that adds the function.
 func functionsCannotSwallowLockTimeouts(t *testing.T, b *fixture) {
@@ -53,8 +63,8 @@ func functionsCannotSwallowLockTimeouts(t *testing.T, b *fixture) {
 				testkit.NoError(t, err)
 				if c.now > 0 {
 					a.mustRefuse(t, executeCall(newID(), sqlOp(c.sql)), participant.ReasonExecutionConflict, "")
-				} else if v, err := a.Prepare(t.Context(), prepareCall(newID(), sqlOp(c.sql))); err == nil && !v.Retryable {
-					t.Fatalf("voted %+v; want a retryable no, or no vote", v)
+				} else if v := firstVote(t, a, prepareCall(newID(), sqlOp(c.sql))); !v.Retryable {
+					t.Fatalf("voted %+v; want a retryable no", v)
 				}
 				testkit.NoError(t, held.Rollback())
 				a.runBranch(t, c.now, "yes", sqlOp(c.sql))
@@ -76,6 +86,18 @@ func slowWorkIsNotRefused(t *testing.T, b *fixture) {
 		for _, now := range []int{0, 0, 1} { // the second takes the fast path
 			a.runBranch(t, now, "yes", slow)
 		}
+	}
+}
+
+// A role that may not read the functions cannot rule out a handler, but still runs branches.
+func functionsAreHidden(t *testing.T, b *fixture) {
+	dsn := b.database(t)
+	mustExec(t, open(t, dsn), `CREATE ROLE blind LOGIN; GRANT ALL ON SCHEMA public TO blind; GRANT ALL ON account TO blind;
+		REVOKE SELECT ON pg_proc FROM PUBLIC`)
+	a := start(t, strings.Replace(dsn, "postgres@", "blind@", 1), nil)
+	for _, now := range []int{0, 0, 1} { // the second takes the fast path
+		a.runBranch(t, now, "yes", op(take5))
+		a.runBranch(t, now, "read_only", op(read1))
 	}
 }
 
@@ -104,7 +126,7 @@ func warnsOfFunctions(t *testing.T, b *fixture) {
 				t.Errorf("at %s: %s", isolation, text)
 			}
 		}
-		if strings.Count(warnings, "notif") == 0 || strings.Count(warnings, "calls ring") != 1 || !strings.Contains(warnings, "operation call") {
+		if strings.Count(warnings, "notification") != 1 || !strings.Contains(warnings, "operation call calls ring") {
 			t.Errorf("want one warning about the notification of call: %s", warnings)
 		}
 	}

@@ -14,6 +14,7 @@ const (
 	serializationFailure = "40001"
 	deadlockDetected     = "40P01"
 	lockNotAvailable     = "55P03"
+	queryCanceled        = "57014"
 	abortedTransaction   = "25P02"
 	idleTimeout          = "25P03"
 	ReadOnlyTransaction  = "25006"

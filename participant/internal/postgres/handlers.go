@@ -36,20 +36,23 @@ func (c *handlerCache) refresh(ctx context.Context, tx *sql.Tx) error {
 	return nil
 }
 
-// explain returns err, unless err comes from a failed pghandler.Check. The cache is then outdated, and the result is a
-// lock timeout.
+// explain returns err, or the lock timeout that err stands for. That is a failed pghandler.Check, after which the cache is
+// outdated, or a statement timeout that has taken the place of the lock timeout.
 func (c *handlerCache) explain(err error) error {
-	if !pghandler.CheckFailed(err) {
-		return err
+	switch {
+	case pghandler.CheckFailed(err):
+		c.readAt.Store(nil)
+		return lockTimeoutError(pghandler.Caught)
+	case SQLState(err) == queryCanceled && !c.none.Load():
+		return lockTimeoutError(ServerMessage(err))
 	}
-	c.readAt.Store(nil)
-	return caughtError{}
+	return err
 }
 
-type caughtError struct{}
+type lockTimeoutError string
 
-func (caughtError) Error() string    { return pghandler.Caught }
-func (caughtError) SQLState() string { return lockNotAvailable }
+func (e lockTimeoutError) Error() string  { return string(e) }
+func (lockTimeoutError) SQLState() string { return lockNotAvailable }
 
 // ShieldWork implements backend.Shielder.
 func (d driver) ShieldWork(ctx context.Context, tx *sql.Tx, work func() error) error {
