@@ -12,30 +12,39 @@ import (
 //	BEGIN, outcome row, before, the work, after, Settle, PREPARE TRANSACTION, cleanUp
 
 // extras holds the texts of those statements.
-type extras struct{ before, after, cleanUp []string }
+type extras struct {
+	before, after, cleanUp []string
+	// limit bounds the round trip, if the server does not bound all of it. Otherwise it is 0.
+	limit time.Duration
+}
 
-// fastPathTexts holds the statements that depend on the agent's lock timeout.
-type fastPathTexts struct{ liftTimeout, checkIfSlow string }
+// fastPathTimeouts holds what depends on the agent's timeouts.
+type fastPathTimeouts struct {
+	lift, checkIfSlow string
+	statement         time.Duration
+}
 
-func newFastPathTexts(lockTimeout time.Duration) fastPathTexts {
-	return fastPathTexts{pghandler.Lift(lockTimeout), pghandler.Check(pghandler.SinceBegin, lockTimeout)}
+func newFastPathTimeouts(lock, statement time.Duration) fastPathTimeouts {
+	return fastPathTimeouts{pghandler.Lift(lock), pghandler.Check(pghandler.SinceBegin, lock), statement}
 }
 
 var checkAlways = pghandler.Check(pghandler.SinceBegin, 0)
 
-// extras returns the statements that a schema needs. pooled is nil for a direct connection.
-func (t fastPathTexts) extras(facts schemaFacts, pooled *sharedSession) (e extras) {
-	// Deferred triggers would otherwise run within PREPARE TRANSACTION, where no statement timeout applies, and after which
-	// it is too late for a check.
+// extras returns what a branch with the given number of statements needs. pooled is nil for a direct connection.
+//
+// Deferred constraints would run within PREPARE TRANSACTION, where no statement timeout applies, and after which it is too
+// late for pghandler.Check. So checkConstraints runs them earlier, unless the user has deferred triggers. If such a trigger
+// posts two legs under a deferred check, checkConstraints would check the first leg by itself.
+func (t fastPathTimeouts) extras(facts schemaFacts, statements int, pooled *sharedSession) (e extras) {
 	switch {
-	case !facts.noHandlers:
-		e.before, e.after = []string{t.liftTimeout}, []string{checkConstraints}
-	case facts.defersTriggers:
-		// Leave them to PREPARE TRANSACTION after all, because checkConstraints would also check each statement inside
-		// such a trigger by itself. How long they will take is unknown, so the check cannot depend on the time.
+	case facts.noHandlers && facts.defersTriggers: // how long the triggers will take is not known yet
 		e.after = []string{checkAlways}
-	default:
+	case facts.noHandlers:
 		e.after = []string{checkConstraints, t.checkIfSlow}
+	case facts.defersTriggers:
+		e.before, e.limit = []string{t.lift}, time.Duration(statements+1)*t.statement
+	default:
+		e.before, e.after = []string{t.lift}, []string{checkConstraints}
 	}
 	if pooled != nil && !facts.noFunctions { // the pooler keeps the server session until the round trip ends
 		e.before, e.cleanUp = append(e.before, pooled.stashSettings()), []string{restoreStashed, releaseLocks}

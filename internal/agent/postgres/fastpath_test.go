@@ -48,7 +48,8 @@ func fastPathRestoresSettings(t *testing.T, b *fixture) {
 				a.runBranch(t, 0, "yes", sqlOp(`INSERT INTO event VALUES (1)`))
 				a.runBranch(t, 0, "yes", sqlOp(`INSERT INTO effect (marker) VALUES ('x')`))
 			}
-			if n, fast := queryValue[int](t, db, `SELECT count(*) FROM public.effect`), testutil.ToFloat64(a.metrics.fast); n != rounds || fast != 2*rounds {
+			n, fast := queryValue[int](t, db, `SELECT count(*) FROM public.effect`), testutil.ToFloat64(a.metrics.fast)
+			if n != rounds || fast != 2*rounds {
 				t.Errorf("port %d, %s: %d of %d rows are in their table, after %v branches on the fast path", port, when, n, rounds, fast)
 			}
 			if path := queryValue[string](t, db, `SHOW search_path`); strings.Contains(path, "archive") {
@@ -60,13 +61,17 @@ func fastPathRestoresSettings(t *testing.T, b *fixture) {
 
 // At the end of a transaction, a deferred check waits for the other deferred triggers.
 func fastPathKeepsChecksDeferred(t *testing.T, b *fixture) {
-	dsn := b.database(t)
-	mustExec(t, open(t, dsn), `CREATE TABLE sale (n int); CREATE TABLE leg (n int);
-		CREATE FUNCTION post() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO leg VALUES (5); INSERT INTO leg VALUES (-5); RETURN NULL; END';
+	const ledger = `CREATE TABLE sale (n int); CREATE TABLE leg (n int);
+		CREATE FUNCTION post() RETURNS trigger LANGUAGE plpgsql AS
+			'BEGIN INSERT INTO leg VALUES (5); INSERT INTO leg VALUES (-5); RETURN NULL; END';
 		CREATE FUNCTION balanced() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN ASSERT (SELECT sum(n) FROM leg) = 0; RETURN NULL; END';
 		CREATE CONSTRAINT TRIGGER post AFTER INSERT ON sale INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION post();
-		CREATE CONSTRAINT TRIGGER balanced AFTER INSERT ON leg INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION balanced()`)
-	a := start(t, dsn, nil)
-	a.runBranch(t, 0, "yes", op(take5)) // enables the fast path
-	a.runBranch(t, 0, "yes", sqlOp(`INSERT INTO sale VALUES (1)`))
+		CREATE CONSTRAINT TRIGGER balanced AFTER INSERT ON leg INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION balanced();`
+	for _, schema := range []string{ledger, ledger + swallowing} {
+		dsn := b.database(t)
+		mustExec(t, open(t, dsn), schema)
+		a := start(t, dsn, nil)
+		a.runBranch(t, 0, "yes", op(take5)) // enables the fast path
+		a.runBranch(t, 0, "yes", sqlOp(`INSERT INTO sale VALUES (1)`))
+	}
 }

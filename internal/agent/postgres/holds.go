@@ -58,6 +58,9 @@ func (e *engine) beginReturn(ctx context.Context, db *sql.DB) (*sql.Tx, error) {
 		return nil, err
 	}
 	err = onCleanSession(ctx, tx, func(ctx context.Context, conn *pgx.Conn) error {
+		if err := noteSettings(ctx, tx, conn.PgConn(), false); err != nil {
+			return err
+		}
 		text := fmt.Sprintf(`SELECT set_config('lock_timeout', '0', true), set_config('statement_timeout', '%d', true)`,
 			max(e.statementTimeout.Milliseconds(), 1))
 		if e.schema.refreshed(ctx, conn.PgConn()).noHandlers {

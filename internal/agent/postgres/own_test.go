@@ -41,7 +41,8 @@ func schemaIsOptional(t *testing.T, b *fixture) {
 	if d.warnOfOutdatedSchema(t.Context()); !strings.Contains(log.String(), "own branches faster") {
 		t.Errorf("logged %q for functions without the short path", log.String())
 	}
-	mustExec(t, db, `CREATE OR REPLACE FUNCTION assent_v1.begin_work(c assent_v1.call, preparer text) RETURNS void LANGUAGE sql AS ''`)
+	mustExec(t, db, `CREATE OR REPLACE FUNCTION assent_v1.begin_work(c assent_v1.call, preparer text)
+		RETURNS void LANGUAGE sql AS ''`)
 	if d.warnOfOutdatedSchema(t.Context()); !strings.Contains(log.String(), "can lose writes") {
 		t.Errorf("logged %q for functions whose lock timeout can be caught", log.String())
 	}

@@ -35,7 +35,8 @@ const (
 const wroteNothing = `WITH held AS (SELECT * FROM pg_catalog.pg_lock_status() WHERE pid = pg_catalog.pg_backend_pid())
 	SELECT count(*) FILTER (WHERE locktype = 'transactionid') < 2 AND count(*) FILTER (
 		WHERE mode IN ('RowShareLock', 'RowExclusiveLock') AND relation >= 16384 AND NOT EXISTS (
-			SELECT FROM pg_catalog.pg_class WHERE oid = held.relation AND (relkind = 'i' OR relname IN ('assent_outcome', 'assent_watermark')
+			SELECT FROM pg_catalog.pg_class WHERE oid = held.relation
+			AND (relkind = 'i' OR relname IN ('assent_outcome', 'assent_watermark')
 				OR relkind = 'S' AND 'pg_catalog.pg_sequences'::regclass IN (SELECT relation FROM held)))) = 0
 	FROM held`
 

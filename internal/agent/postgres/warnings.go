@@ -47,8 +47,8 @@ func (d *database) notificationWarnings(ctx context.Context, operations map[stri
 		for _, name := range slices.Sorted(maps.Keys(operations)) {
 			writes := slices.ContainsFunc(operations[name], func(text string) bool { return !looksLikeQuery(text) })
 			if !writes && slices.ContainsFunc(operations[name], func(text string) bool { return call.MatchString(code(text)) }) {
-				warnings = append(warnings, fmt.Sprintf("operation %s calls %s, whose notification may be lost in a commit, or sent despite an abort: "+
-					"call it in the confirm of a reservation", name, function))
+				warnings = append(warnings, fmt.Sprintf("operation %s calls %s, whose notification may be lost in a commit, "+
+					"or sent despite an abort: call it in the confirm of a reservation", name, function))
 			}
 		}
 	}

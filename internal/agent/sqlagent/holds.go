@@ -23,6 +23,8 @@ type HoldTable struct {
 	State func(ctx context.Context, create bool) (TableState, error)
 	// Begin starts a local transaction at read committed. Its lock waits are short, and the server ends it if the agent freezes.
 	Begin func(ctx context.Context) (*sql.Tx, error)
+	// BeforeCommit cleans up after the triggers that such a transaction has fired. It may be nil.
+	BeforeCommit func(ctx context.Context, tx *sql.Tx) error
 	// IsTransient reports whether an error of that transaction says nothing about the holds, such as a lock timeout.
 	IsTransient func(error) bool
 

@@ -4,6 +4,7 @@ package reservations
 
 import (
 	"context"
+	"database/sql"
 	"fmt"
 	"testing"
 
@@ -101,14 +102,39 @@ func expiryHidesItsLockTimeout(t *testing.T, d *database) {
 	d.expectAccount(2, 130, 0)
 }
 
+// Behind a pooler, the expiry shares its server session with the application.
+func expiryRestoresSettings(t *testing.T, d *database) {
+	d.withShop()
+	in := d.start(heldShop)
+	in.commits(buy("hold", "cart/1", 1, 4))
+	d.exec(`CREATE FUNCTION wander() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN SET IntervalStyle = iso_8601; RETURN NULL; END'`,
+		"CREATE TRIGGER wander AFTER UPDATE ON item FOR EACH ROW EXECUTE FUNCTION wander()")
+	d.age("true")
+	d.awaitHolds(0)
+	application, err := sql.Open("pgx", d.dsn+"&default_query_exec_mode=exec")
+	testkit.NoError(t, err)
+	defer application.Close()
+	// Open transactions occupy different server sessions.
+	const sessions = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND application_name LIKE 'assent agent%'"
+	for range d.number(sessions) {
+		tx, err := application.Begin()
+		testkit.NoError(t, err)
+		defer func() { _ = tx.Rollback() }()
+		var style string
+		if err := tx.QueryRow("SHOW IntervalStyle").Scan(&style); err != nil || style != "postgres" {
+			t.Errorf("the application's IntervalStyle is %s, %v", style, err)
+		}
+	}
+}
+
 // A trigger that is deferrable, but initially immediate, fires at the end of its statement in every call of a group.
 func immediateConstraintsStayImmediate(_ *testing.T, d *database) {
 	d.withCredit()
 	d.exec("CREATE TABLE sale (n int)",
 		"CREATE TABLE card (account int REFERENCES account INITIALLY DEFERRED)",
 		"CREATE CONSTRAINT TRIGGER pay AFTER INSERT ON sale DEFERRABLE FOR EACH ROW EXECUTE FUNCTION on_change()")
-	const phase = `[{sql: "INSERT INTO card SELECT max(id) + 1 FROM account"}, {sql: "INSERT INTO account SELECT max(id) + 1, 0, 0 FROM account"},
-      {sql: "INSERT INTO sale VALUES (1)"},
+	const phase = `[{sql: "INSERT INTO card SELECT max(id) + 1 FROM account"},
+      {sql: "INSERT INTO account SELECT max(id) + 1, 0, 0 FROM account"}, {sql: "INSERT INTO sale VALUES (1)"},
       {sql: "SELECT 1 / (balance = 100 + 30 * (SELECT count(*) FROM sale))::int FROM account WHERE id = 2"}]`
 	in := d.start(`
 operations:
@@ -127,7 +153,8 @@ operations:
 
 func temporaryTablesStayInTheirCall(_ *testing.T, d *database) {
 	d.exec(`CREATE FUNCTION fill() RETURNS bigint LANGUAGE plpgsql SET client_min_messages = warning AS $$ BEGIN
-		CREATE TEMP TABLE IF NOT EXISTS cart (n int) ON COMMIT DROP; INSERT INTO cart VALUES (1); RETURN (SELECT count(*) FROM cart); END $$`)
+		CREATE TEMP TABLE IF NOT EXISTS cart (n int) ON COMMIT DROP; INSERT INTO cart VALUES (1);
+		RETURN (SELECT count(*) FROM cart); END $$`)
 	in := d.start(`
 operations:
   fill: {params: {id: integer}, locks: ["cart/{id}"], reserve: [{sql: "SELECT fill() AS lines"}], confirm: [], cancel: []}

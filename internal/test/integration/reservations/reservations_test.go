@@ -83,6 +83,7 @@ func TestReservationSuiteBehindPgBouncer(t *testing.T) {
 	s := postgresServer(t, true)
 	s.run(t, postgresCases)
 	t.Run("beside statements", func(t *testing.T) { besideStatements(t, s(t)) })
+	t.Run("the expiry restores settings", func(t *testing.T) { expiryRestoresSettings(t, s(t)) })
 }
 
 func TestReservationSuiteOnMySQL(t *testing.T) {
