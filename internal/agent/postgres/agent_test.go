@@ -64,7 +64,7 @@ func TestAgentSuiteOnASharedServer(t *testing.T) {
 		"functions cannot swallow lock timeouts": functionsCannotSwallowLockTimeouts, "slow work is not refused": slowWorkIsNotRefused,
 		"warns of functions": warnsOfFunctions, "the fast path runs statements once": fastPathRunsStatementsOnce,
 		"the fast path restores settings": fastPathRestoresSettings, "the fast path keeps checks deferred": fastPathKeepsChecksDeferred,
-		"functions are hidden": functionsAreHidden,
+		"functions are hidden": functionsAreHidden, "a deferred trigger times out behind a pooler": deferredTriggerTimesOutBehindPooler,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, b) })
 	}

@@ -3,6 +3,7 @@
 package postgres
 
 import (
+	"fmt"
 	"log/slog"
 	"path/filepath"
 	"strings"
@@ -22,16 +23,6 @@ const swallowing = `
 	CREATE TABLE early (n int); CREATE TRIGGER credit AFTER INSERT ON early FOR EACH ROW EXECUTE FUNCTION on_insert();
 	CREATE TABLE late (n int);
 	CREATE CONSTRAINT TRIGGER credit AFTER INSERT ON late INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION on_insert()`
-
-// firstVote repeats a prepare until it gets a vote, as the coordinator does.
-func firstVote(t *testing.T, a *database, c *participant.Call) (v participant.Vote) {
-	t.Helper()
-	testkit.Eventually(t, func() (err error) {
-		v, err = a.Prepare(t.Context(), c)
-		return err
-	})
-	return v
-}
 
 // While a row stays locked, a branch whose function needs that row cannot succeed. That also holds directly after the
 // migration that adds the function.
@@ -63,7 +54,7 @@ func functionsCannotSwallowLockTimeouts(t *testing.T, b *fixture) {
 				testkit.NoError(t, err)
 				if c.now > 0 {
 					a.mustRefuse(t, executeCall(newID(), sqlOp(c.sql)), participant.ReasonExecutionConflict, "")
-				} else if v := firstVote(t, a, prepareCall(newID(), sqlOp(c.sql))); !v.Retryable {
+				} else if v := vote(t, a, prepareCall(newID(), sqlOp(c.sql)), "no", ""); !v.Retryable {
 					t.Fatalf("voted %+v; want a retryable no", v)
 				}
 				testkit.NoError(t, held.Rollback())
@@ -74,6 +65,22 @@ func functionsCannotSwallowLockTimeouts(t *testing.T, b *fixture) {
 			})
 		}
 	}
+}
+
+// A pooler does not stop a statement whose client has merely disconnected.
+func deferredTriggerTimesOutBehindPooler(t *testing.T, b *fixture) {
+	pooler, dsn := b.Bouncer(t, "pool_mode = transaction"), b.database(t)
+	db := open(t, dsn)
+	mustExec(t, db, swallowing)
+	pooled := strings.Replace(dsn, fmt.Sprint(":", b.Port, "/"), fmt.Sprint(":", pooler.Port, "/"), 1)
+	a := start(t, pooled, func(s *Settings) { s.Isolation, s.StatementTimeout = "read committed", time.Second })
+	a.runBranch(t, 0, "yes", op(take5)) // enables the fast path
+	held, err := db.Begin()
+	testkit.NoError(t, err)
+	defer func() { _ = held.Rollback() }()
+	_, err = held.Exec(`SELECT FROM account WHERE id = 2 FOR UPDATE`)
+	testkit.NoError(t, err)
+	vote(t, a, prepareCall(newID(), sqlOp(`INSERT INTO late VALUES (1)`)), "no", "57014, retryable")
 }
 
 // Work that takes longer than the lock timeout has not necessarily waited for a lock.
