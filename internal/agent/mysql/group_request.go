@@ -179,15 +179,23 @@ func (tx *groupTx) runJoined(
 	}
 	sets := rows.(driver.RowsNextResultSet) //nolint:forcetypeassert // the driver's rows are
 	err = tx.readJoined(sets, len(own), work, operations)
-	// Close would also skip the remaining results, but ignores ctx while it does.
-	var remaining error
-	for remaining == nil {
-		remaining = sets.NextResultSet()
+	// After an error in the remaining results, a rehearsal may not have been undone.
+	return cmp.Or(err, skipResults(sets), rows.Close())
+}
+
+// skipResults reads the rest of a response. Close would do that too, but ignores ctx while it does.
+func skipResults(sets driver.RowsNextResultSet) error {
+	for {
+		// NextResultSet would skip these rows. But if they ended with an error, Close would then wait for more of them.
+		if err := eachRow(sets, func([]driver.Value) error { return nil }); err != nil {
+			return err
+		}
+		if err := sets.NextResultSet(); errors.Is(err, io.EOF) {
+			return nil
+		} else if err != nil {
+			return err
+		}
 	}
-	if errors.Is(remaining, io.EOF) { // after any other error, a rehearsal may not have been undone
-		remaining = nil
-	}
-	return cmp.Or(err, remaining, rows.Close())
 }
 
 // readJoined reads the result sets of runJoined. sets must be positioned at the first set. The row counts of the
