@@ -56,17 +56,31 @@ func (d *database) holdTable(lockTimeout time.Duration) sqlagent.HoldTable {
 			}
 			return state, nil // any other error is a missing privilege
 		},
-		Begin: func(ctx context.Context) (*sql.Tx, error) {
-			tx, err := d.expiring.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
-			if err != nil {
-				return nil, err
-			}
-			if _, err := tx.ExecContext(ctx, expirySettings); err != nil {
-				return nil, errors.Join(err, tx.Rollback())
-			}
-			return tx, nil
-		},
+		Begin:       d.beginExpiry,
 		IsTransient: func(err error) bool { return !rejectsStatement(err) },
+	}
+}
+
+// beginExpiry begins a transaction in a session whose settings no trigger of an earlier expiry has changed.
+func (d *database) beginExpiry(ctx context.Context) (*sql.Tx, error) {
+	for {
+		tx, err := d.expiring.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
+		if err != nil {
+			return nil, err
+		}
+		changed := false
+		err = onSession(ctx, tx, func(s *session) error {
+			row, err := s.queryRowAfter(ctx, []string{expirySettings}, `SELECT `+sessionSettings)
+			changed = err == nil && row[0] != s.settings
+			s.tainted = s.tainted || changed
+			return err
+		})
+		if err == nil && !changed {
+			return tx, nil
+		}
+		if err := errors.Join(err, tx.Rollback()); err != nil {
+			return nil, err
+		}
 	}
 }
 
