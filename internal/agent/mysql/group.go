@@ -56,6 +56,11 @@ func (w *worker) parseSteps(steps []sqlagent.Step) (operations []*operation, err
 			return nil, err
 		}
 	}
+	for i, step := range steps {
+		if step.Control {
+			hideRehearsedKey(operations[i+1:])
+		}
+	}
 	return operations, nil
 }
 
@@ -184,7 +189,7 @@ func (tx *groupTx) Try(ctx context.Context, rows []agentlink.Statement, work []*
 	if !joinable && len(work) > 1 {
 		return errNotJoinable
 	}
-	if err := tx.checkEngines(ctx, slices.Concat(operations...)); err != nil {
+	if err := tx.lookUp(ctx, slices.Concat(operations...)); err != nil {
 		return err
 	}
 	savepoint := tx.nextSavepoint()
@@ -234,13 +239,13 @@ func patienceFor(work []*sqlagent.Work) time.Duration {
 	return patience
 }
 
-// checkEngines checks the storage engines of the operations' tables. It has its own time limit. Otherwise the lookups
-// on a distant server would make a call seem blocked.
-func (tx *groupTx) checkEngines(ctx context.Context, operations []*operation) error {
+// lookUp is worker.lookUp with a time limit of its own. Otherwise the lookups on a distant server would make a call
+// seem blocked.
+func (tx *groupTx) lookUp(ctx context.Context, operations []*operation) error {
 	var failure error
 	tx.killer.timeout = lookupPatience
 	err := tx.killer.limit(ctx, tx.session, func(ctx context.Context) error {
-		if failure = tx.worker.checkEngines(ctx, tx.session, operations); failure != nil {
+		if failure = tx.worker.lookUp(ctx, tx.session, operations); failure != nil {
 			// failure is not wrapped. It must not count as a vote, because the branch may have voted earlier.
 			return errors.New(failure.Error())
 		}

@@ -25,7 +25,7 @@ func canJoin(w *sqlagent.Work, operations []*operation) bool {
 			// Only the response to a single statement has its generated key. For the semicolon, see session.checkSingle.
 			mayGenerateKey := w.Steps[i].NeedsRows && st.inserts()
 			readsKey := st.lastInsertID || len(st.sequences) > 0
-			if mayGenerateKey || readsKey || st.zoned != nil || strings.Contains(st.text, ";") {
+			if mayGenerateKey || readsKey || st.readsCount || st.zoned != nil || strings.Contains(st.text, ";") {
 				return false
 			}
 		}
@@ -42,6 +42,7 @@ func (tx *groupTx) runEach(ctx context.Context, opening string, w *sqlagent.Work
 	if err := tx.session.forgetSequences(ctx, operations); err != nil {
 		return err
 	}
+	hideOwnCount(operations)
 	return setResults([]*sqlagent.Work{w}, func(_, step, statement int, r *sqlagent.StatementResult) error {
 		return operations[step].statements[statement].run(ctx, tx.session, r)
 	})

@@ -20,18 +20,21 @@ type operation struct {
 
 // statement is a statement that may run inside a branch.
 type statement struct {
-	text         string // with the arguments in place of the placeholders
-	query        bool   // it is a SELECT
-	tests        bool   // it is a single SELECT that begins with testPrefix
-	locks        bool   // it is a locking read, which counts as a write
-	returning    bool   // it has the keyword RETURNING, which is an ordinary name on MySQL
-	lastInsertID bool   // it may read the session's last generated key
-	computes     bool   // a select list has a function, a subquery or CASE
-	control      bool   // it is the agent's own, so its row count does not matter
-	inspects     bool   // quickInspection is sent in the same request
-	targets      []target
-	sequences    []string        // see sequencesRead
-	zoned        *zonedStatement // if set, it replaces text
+	text          string // with the arguments in place of the placeholders
+	query         bool   // it is a SELECT
+	tests         bool   // it is a single SELECT that begins with testPrefix
+	locks         bool   // it is a locking read, which counts as a write
+	returning     bool   // it has the keyword RETURNING, which is an ordinary name on MySQL
+	lastInsertID  bool   // it may read the session's last generated key
+	readsCount    bool   // it calls ROW_COUNT or FOUND_ROWS
+	readsWarnings bool   // it reads @@warning_count
+	afresh        bool   // forgetKey must precede it, which also resets ROW_COUNT()
+	computes      bool   // a select list has a function, a subquery or CASE
+	control       bool   // it is the agent's own, so its row count does not matter
+	inspects      bool   // quickInspection is sent in the same request
+	targets       []target
+	sequences     []string        // see sequencesRead
+	zoned         *zonedStatement // if set, it replaces text
 }
 
 // testPrefix begins the usual query that only tests for a row.
@@ -172,8 +175,12 @@ func analyze(sql string) (*analysis, error) {
 			s.tests = false
 		case t.is("RETURNING"):
 			s.returning = true
-		case strings.EqualFold(strings.TrimPrefix(t.text, "@@"), "LAST_INSERT_ID"):
+		case strings.EqualFold(t.text, "LAST_INSERT_ID"), isVariable(ts, i, "last_insert_id"), isVariable(ts, i, "identity"):
 			s.lastInsertID = true
+		case t.is("ROW_COUNT", "FOUND_ROWS") && next.is("("):
+			s.readsCount = true
+		case isVariable(ts, i, "warning_count"):
+			s.readsWarnings = true
 		}
 	}
 	s.targets, s.computes = writeTargets(ts), computesColumns(ts)
@@ -192,10 +199,16 @@ func (a *analysis) bind(source *sqlagent.Statement) (s statement, err error) {
 	}
 	s = a.unbound
 	if slices.ContainsFunc(source.Args, hasZonedTime) {
-		s.zoned = &zonedStatement{a.sql, a.tokens, a.placeholders, source.Args}
+		s.zoned = &zonedStatement{a.sql, a.tokens, slices.Clone(a.placeholders), source.Args}
 	}
 	s.text, err = bind(a.sql, a.placeholders, source.Args)
 	return s, err
+}
+
+// isVariable reports whether the token at index i is a system variable's name, as in @@name or @@session.name.
+func isVariable(ts tokens, i int, name string) bool {
+	text, bare := strings.CutPrefix(ts[i].text, "@@")
+	return strings.EqualFold(text, name) && (bare || ts.at(i-1).is(".") && strings.HasPrefix(ts.at(i-2).text, "@@"))
 }
 
 // followsInsert reports whether only modifiers separate the token at index i from INSERT or REPLACE. A modifier

@@ -129,7 +129,12 @@ func (w *worker) run(ctx context.Context, s *session, b *participant.Branch, ope
 	if len(operations) == 0 {
 		return nil, nil
 	}
-	if err := w.checkEngines(ctx, s, operations); err != nil {
+	if b.Executed == 0 {
+		hideOwnCount(operations)
+	} else if err := checkLaterCall(s, operations); err != nil {
+		return nil, err
+	}
+	if err := w.lookUp(ctx, s, operations); err != nil {
 		return nil, err
 	}
 	if last := operations[len(operations)-1].statements; len(last) > 0 {
@@ -164,10 +169,17 @@ func (w *worker) reportIrreversible(logArgs ...any) error {
 	return sqlagent.ErrIrreversible
 }
 
-func (w *worker) checkEngines(ctx context.Context, s *session, operations []*operation) error {
+// lookUp reads what the statements need from the catalog: the engines of their tables, and the types of the columns
+// that get a time with a zone.
+func (w *worker) lookUp(ctx context.Context, s *session, operations []*operation) error {
 	for _, op := range operations {
 		for i := range op.statements {
-			if err := w.engines.check(ctx, s, op.statements[i].targets); err != nil {
+			st := &op.statements[i]
+			err := w.engines.check(ctx, s, st.targets)
+			if err == nil && st.zoned != nil {
+				st.text, err = st.zoned.bind(ctx, s)
+			}
+			if err != nil {
 				return &sqlagent.StatementError{Operation: op.index, Statement: i, Err: err}
 			}
 		}
@@ -191,9 +203,8 @@ func (w *worker) runStatements(ctx context.Context, s *session, operations []*op
 
 // run executes the statement. The driver reports either rows or a count, so the text decides which to request.
 func (st *statement) run(ctx context.Context, s *session, r *sqlagent.StatementResult) error {
-	if st.zoned != nil {
-		var err error
-		if st.text, err = st.zoned.bind(ctx, s); err != nil {
+	if st.afresh {
+		if err := s.exec(ctx, forgetKey); err != nil {
 			return err
 		}
 	}
