@@ -32,6 +32,7 @@ run_part() {
 		local -x ASSENT_TEST_POSTGRESQL=$servers/$part/bin
 		run ./internal/test/support/pgtest ./internal/agent/postgres ./internal/test/transitions
 		run ./participant ./internal/test/integration/reservations ./internal/test/integration/local ./internal/test/integration/own ./internal/test/integration/guards -skip MySQL
+		run ./internal/test/integration/plainsql -run PostgreSQL
 		run ./internal/declare -run WithServer
 		run -tags integration,deep ./internal/test/e2e -run '^Test(DatabaseFailover|DatabaseRestore|LocalCommitsStayAtomic)/postgres'
 		;;
@@ -41,7 +42,7 @@ run_part() {
 		run ./participant ./internal/test/integration/reservations ./internal/test/integration/local -run MySQL
 		run ./internal/declare -run WithServer
 		run -tags integration,deep ./internal/test/e2e -run '^Test(DatabaseFailover|DatabaseRestore|LocalCommitsStayAtomic)/mysql'
-		run_tagged ./internal/test/integration/own ./internal/test/integration/guards ./examples/conformance/client ./internal/test/integration/sdks -run '^TestMySQL'
+		run_tagged ./internal/test/integration/own ./internal/test/integration/guards ./internal/test/integration/plainsql ./examples/conformance/client ./internal/test/integration/sdks -run '^TestMySQL'
 		run ./internal/test/e2e -run 'TestShopDatabases$'
 		;;
 	valkey)
