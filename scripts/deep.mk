@@ -15,11 +15,11 @@ MEMORY = 0
 DEEP = -tags integration,deep
 E2E  = $(GOTEST) $(DEEP) ./internal/test/e2e -timeout 0 -v
 
-DEEP_PARTS = test-matrix test-long sim fuzz kill kill-postgres kill-sdks history chaos failover neighbours versions test-servers test-deploy
+DEEP_PARTS = test-matrix test-race test-long sim fuzz kill kill-postgres kill-sdks history chaos failover neighbours versions test-servers test-deploy
 
 # The race detector would slow the simulations down many times, and does not see the child processes of e2e and the SDKs.
 # Some seeds of sim/single do run under it, to show that shards share no memory.
-UNRACED = -race -$(SIM) -./internal/test/e2e -$(SDKS)
+UNRACED = -race -slowrace -$(SIM) -./internal/test/e2e -$(SDKS)
 
 ##@ The deep tier
 
@@ -29,17 +29,20 @@ test-deep: $(if $(PARTS),,check-deps) ## all of the following, for hours; or onl
 
 test-matrix: export ASSENT_TEST_MATRIX = whole
 test-matrix: ## the combinations of tests, servers, frameworks and modes that test-integration leaves out
-	$(MAKE) --keep-going -j1 test-race test-combinations test-sdks mutants
+	$(MAKE) --keep-going -j1 test-slow-races test-combinations test-sdks
 
 test-combinations: check-deps
 	@rm -f $(TIMINGS)/$@.json
 	@$(RECORD) $(GOTEST) $(call select,matrix)
 
-test-race: check-deps ## the race detector on the tests that test-integration runs without it
+test-slow-races: check-deps
 	@rm -f $(TIMINGS)/$@.json
-	@$(RECORD) $(RACETEST) $(call select,integration $(UNRACED))
-	@$(RECORD) $(RACETEST) $(call select,default $(UNRACED))
+	@$(RECORD) $(RACETEST) $(FILL) $(call select,slowrace)
 	@$(RECORD) env CGO_ENABLED=1 $(GO) -C examples/gorm test -vet=off -count=1 $(RACEFLAGS) $(JSON) -tags integration .
+
+test-race: test-slow-races ## the race detector on all tests that test-integration runs without it
+	@rm -f $(TIMINGS)/$@.json
+	@$(RECORD) $(RACETEST) $(call select,-deep $(UNRACED))
 
 test-long: ## every test with the tag "deep" once, and a build for macOS
 	@scripts/install-test-deps.sh deep

@@ -28,7 +28,7 @@ import (
 	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
-//tiers:race
+//tiers:slowrace
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // agency is a node of two shards with a bank that prepares and a hotel that has actions.

@@ -23,8 +23,6 @@ func (a *agency) shows(series, want string) {
 }
 
 // Only the service that has not acknowledged is blamed, by its oldest decision.
-//
-//tiers:slowrace
 func TestInDoubtIsAttributedToTheUnacknowledgedService(t *testing.T) {
 	a := newAgency(t)
 	a.fail("/car", 422)

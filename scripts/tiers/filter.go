@@ -35,14 +35,14 @@ func matcher(name string) (func(test) bool, error) {
 		}
 	}
 	switch {
-	case name == "race":
-		return func(t test) bool { return t.race }, nil
+	case name == "race", name == "slowrace":
+		return func(t test) bool { return t.race == "//tiers:"+name }, nil
 	case name == "matrix":
 		return func(t test) bool { return t.matrix }, nil
 	case strings.HasPrefix(name, "./"):
 		return func(t test) bool { return strings.HasPrefix(t.pkg+"/", path.Join(module, name)+"/") }, nil
 	}
-	return nil, fmt.Errorf(`unknown filter %q: use a tier, "race", "matrix" or ./DIRECTORY`, name)
+	return nil, fmt.Errorf(`unknown filter %q: use a tier, "race", "slowrace", "matrix" or ./DIRECTORY`, name)
 }
 
 // packagesOf returns the packages of the tests. Those with integration tests come first, because they take longest.

@@ -32,14 +32,15 @@ var tiers = []struct {
 type test struct {
 	pkg, name string
 	tier      string
-	race      bool // the integration tier runs it under the race detector
-	matrix    bool // the integration tier runs only some of its cases; see testkit.Sample
+	race      string // raceDirective, slowRaceDirective or ""
+	matrix    bool   // the integration tier runs only some of its cases; see testkit.Sample
 }
 
-// The directives, which are comment lines above a test. One above TestMain applies to every test of the package.
+// The directives, which are comment lines above a test. One above TestMain applies to every test of the package,
+// unless the test has the other directive for the race detector.
 const (
-	raceDirective     = "//tiers:race"
-	slowRaceDirective = "//tiers:slowrace" // overrides raceDirective
+	raceDirective     = "//tiers:race"     // the integration tier runs the test under the race detector
+	slowRaceDirective = "//tiers:slowrace" // only the whole matrix does
 	matrixDirective   = "//tiers:matrix"
 )
 
@@ -63,12 +64,18 @@ func inventory(root, goos string) (tests []test, err error) {
 		}
 	}
 	for _, f := range functions {
-		has := func(directive string) bool {
-			return slices.Contains(f.directives, directive) || slices.Contains(ofPackage[f.pkg], directive)
+		if f.name == "TestMain" {
+			continue
 		}
-		if f.name != "TestMain" {
-			tests = append(tests, test{f.pkg, f.name, f.tier, has(raceDirective) && !has(slowRaceDirective), has(matrixDirective)})
+		t := test{pkg: f.pkg, name: f.name, tier: f.tier}
+		for _, directive := range slices.Concat(ofPackage[f.pkg], f.directives) {
+			if directive == matrixDirective {
+				t.matrix = true
+			} else {
+				t.race = directive
+			}
 		}
+		tests = append(tests, t)
 	}
 	return tests, err
 }

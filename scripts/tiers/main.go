@@ -6,7 +6,7 @@
 //	tiers packages FILTER...   prints the packages of the main module that have a test that passes all filters
 //	tiers select FILTER...     prints the arguments with which `go test` runs those tests
 //
-// A filter is a tier, "race", "matrix", or a directory such as ./internal/core, which includes those below it.
+// A filter is a tier, "race", "slowrace", "matrix", or a directory such as ./internal/core, which includes those below it.
 // A minus in front negates it.
 package main
 

@@ -17,7 +17,7 @@ func TestEveryTestIsInOneTier(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if self := (test{module + "/scripts/tiers", t.Name(), "integration", false, false}); !slices.Contains(tests, self) {
+		if self := (test{module + "/scripts/tiers", t.Name(), "integration", "", false}); !slices.Contains(tests, self) {
 			t.Errorf("%s: the inventory lacks %v", goos, self)
 		}
 		seen := map[[2]string]string{}
@@ -44,10 +44,10 @@ func TestInventoryAssignsTiersByBuildTag(t *testing.T) {
 	write("c_test.go", "//go:build deep && linux", "func TestC() {}")
 	write("d_darwin_test.go", "", "func TestD() {}")
 	want := []test{
-		{module, "FuzzA", "default", false, false},
-		{module, "ExampleA", "default", true, false},
-		{module, "TestB", "integration", true, true},
-		{module, "TestC", "deep", true, false},
+		{module, "FuzzA", "default", slowRaceDirective, false},
+		{module, "ExampleA", "default", raceDirective, false},
+		{module, "TestB", "integration", raceDirective, true},
+		{module, "TestC", "deep", raceDirective, false},
 	}
 	if got, err := inventory(root, "linux"); err != nil || !slices.Equal(got, want) {
 		t.Errorf("inventory = %v, %v, want %v", got, err, want)
@@ -66,14 +66,15 @@ func TestInventoryAssignsTiersByBuildTag(t *testing.T) {
 
 func TestFiltersSelectTests(t *testing.T) {
 	tests := []test{
-		{pkg: module + "/a", name: "TestA", tier: "default", race: true},
-		{pkg: module + "/a/b", name: "TestB", tier: "integration", matrix: true},
-		{pkg: module + "/ab", name: "TestC", tier: "integration", race: true},
+		{pkg: module + "/a", name: "TestA", tier: "default", race: raceDirective},
+		{pkg: module + "/a/b", name: "TestB", tier: "integration", race: slowRaceDirective, matrix: true},
+		{pkg: module + "/ab", name: "TestC", tier: "integration", race: raceDirective},
 	}
 	for filters, want := range map[string]string{
 		"integration":       "^(TestB|TestC)$",
 		"integration -race": "^(TestB)$",
 		"race -default":     "^(TestC)$",
+		"slowrace":          "^(TestB)$",
 		"matrix":            "^(TestB)$",
 		"./a":               "^(TestA|TestB)$",
 		"-./a/b race":       "^(TestA|TestC)$",

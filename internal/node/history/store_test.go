@@ -24,7 +24,7 @@ import (
 	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
-//tiers:race
+//tiers:slowrace
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const startMs = 1_800_000_000_000
@@ -309,7 +309,6 @@ func TestRecordsOlderThanMaxAgeAreDeleted(t *testing.T) {
 	}
 }
 
-//tiers:slowrace
 func TestArchiveIsTrimmedToMaxBytes(t *testing.T) {
 	const limit = 256 << 10
 	f := open(t, func(c *Config) { c.MaxBytes, c.MaxAge = limit, DefaultMaxAge })

@@ -79,8 +79,6 @@ func (a *tally) copy() map[string]int {
 
 // Power fails repeatedly at random moments under load, losing a random part of the unsynced
 // data. No acknowledged entry may be lost.
-//
-//tiers:slowrace
 func TestPowerLossKeepsAcknowledgedEntries(t *testing.T) {
 	const seed, trials, crashesPerTrial, shards, writers = 20240607, 6, 6, 2, 3
 	rng := rand.New(rand.NewPCG(seed, 1))
@@ -175,8 +173,6 @@ func TestPowerLossKeepsAcknowledgedEntries(t *testing.T) {
 
 // After a crash at any point of initialization, the directory is either complete or
 // initialized again.
-//
-//tiers:slowrace
 func TestPowerLossDuringInitializationIsRecoverable(t *testing.T) {
 	rng := rand.New(rand.NewPCG(7, 7))
 	for round := range 60 {

@@ -9,8 +9,6 @@ import (
 )
 
 // Every bit flip before the last record of a write-ahead file is either harmless or detected.
-//
-//tiers:slowrace
 func TestEveryFlippedByteOfAKilledLogIsFound(t *testing.T) {
 	for _, shape := range []struct{ large, small int }{{0, 400}, {20, 30}} {
 		dir, _ := killed(t, shape.large, shape.small)

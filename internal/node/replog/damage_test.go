@@ -128,8 +128,6 @@ func lastRecord(t *testing.T, b []byte, num uint32) (from, to int) {
 
 // A record is readable at any distance from the end of a block, even if the remaining space
 // fits no chunk or only an empty one.
-//
-//tiers:slowrace
 func TestRecordsAtBlockEndsAreReadable(t *testing.T) {
 	mem := vfs.NewMem()
 	options := func() *pebble.Options {
@@ -280,8 +278,6 @@ func TestTornFirstRecordDoesNotPreventStartup(t *testing.T) {
 }
 
 // After a clean Close nothing may be missing at all.
-//
-//tiers:slowrace
 func TestDamageAfterCleanCloseIsDetected(t *testing.T) {
 	dir := made(t, 50)
 	full, err := opens(t, copyDir(t, dir))

@@ -12,8 +12,6 @@ import (
 )
 
 // Open returns the error of whichever write fails, and a later start succeeds.
-//
-//tiers:slowrace
 func TestOpenReturnsWriteErrorsAndCanBeRetried(t *testing.T) {
 	for _, existing := range []bool{false, true} {
 		failures := 0

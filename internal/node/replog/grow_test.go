@@ -52,8 +52,6 @@ func grow(t *testing.T, l *Log, seeds *Seeds) {
 
 // Power fails before each write of a growth and of the start after it. One copy of the disk loses all unsynced data, and
 // another a random half.
-//
-//tiers:slowrace
 func TestGrowthSurvivesPowerLossAtEveryWrite(t *testing.T) {
 	disk := vfs.NewCrashableMem()
 	hooked := &hookFS{FS: disk, before: func() {}}

@@ -15,7 +15,7 @@ import (
 	"go.uber.org/goleak"
 )
 
-//tiers:race
+//tiers:slowrace
 func TestMain(m *testing.M) {
 	if dir := os.Getenv(failVariable); dir != "" {
 		os.Exit(openWithFailure(dir))

@@ -22,8 +22,6 @@ func (n nearlyFull) GetDiskUsage(string) (vfs.DiskUsage, error) {
 
 // Preallocation keeps most small appends from growing a write-ahead file, and never overwrites
 // a record.
-//
-//tiers:slowrace
 func TestPreallocationAvoidsGrowthAndKeepsRecords(t *testing.T) {
 	const appends = 2000
 	for name, c := range map[string]struct {

@@ -39,8 +39,6 @@ func (v *volume) GetDiskUsage(string) (vfs.DiskUsage, error) {
 
 // The log's own files must not keep the disk full and block transactions. It frees both
 // preallocated files and entries that a snapshot covers.
-//
-//tiers:slowrace
 func TestLowSpaceReclaimsLogFiles(t *testing.T) {
 	const mib = 1 << 20
 	dir := filepath.Join(t.TempDir(), "data")

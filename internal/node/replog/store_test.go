@@ -319,8 +319,6 @@ func TestSnapshotFilesRoundTripAndOldOnesAreDeleted(t *testing.T) {
 }
 
 // Raft reads entries one at a time, also to replay the log and to bring a follower up to date.
-//
-//tiers:slowrace
 func TestFlushedEntriesAreReadThroughTheCache(t *testing.T) {
 	s := testStore(t, func(cfg *Config) { cfg.MemTableBytes = 2 * blockCacheBytes })
 	const count = 1000

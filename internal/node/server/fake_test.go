@@ -17,7 +17,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-//tiers:race
+//tiers:slowrace
 func TestMain(m *testing.M) {
 	// After a rejected upload, net/http gives the client half a second to read the response.
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("net/http.(*conn).closeWriteAndWait"))

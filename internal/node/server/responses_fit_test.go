@@ -61,8 +61,6 @@ func (f *talkative) Locks(_ context.Context, q wire.LockQuery) (wire.LockPage, e
 func (f *talkative) Deadlocks(context.Context) ([]wire.Deadlock, error) { return f.deadlocks, nil }
 
 // Every response fits within a gRPC client's default message size limit.
-//
-//tiers:slowrace
 func TestResponsesFitTheGRPCMessageLimit(t *testing.T) {
 	const mib = 1 << 20
 	f := &talkative{fake: &fake{ready: true}}

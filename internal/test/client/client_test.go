@@ -26,7 +26,7 @@ import (
 	"github.com/assent-tx/assent/internal/test/support/porttest"
 )
 
-//tiers:race
+//tiers:slowrace
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // coordinator starts a real coordinator with two ledgers and returns its URL.

@@ -99,8 +99,6 @@ func chunks(body string, size int) string {
 }
 
 // Any valid HTTP response is accepted, within the size limits.
-//
-//tiers:slowrace
 func TestResponseFraming(t *testing.T) {
 	large := `{"vote":"yes","results":["` + strings.Repeat("x", 1<<20-100) + `"]}`
 	for name, c := range map[string]struct {

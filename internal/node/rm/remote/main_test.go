@@ -16,7 +16,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-//tiers:race
+//tiers:slowrace
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const deadline = 20 * time.Second // upper bound for waits; a passing test never reaches it

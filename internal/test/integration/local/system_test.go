@@ -33,6 +33,7 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
+//tiers:slowrace
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // server is a database server with default settings.

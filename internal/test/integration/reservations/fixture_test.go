@@ -35,6 +35,7 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
+//tiers:slowrace
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const (

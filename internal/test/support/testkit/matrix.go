@@ -2,7 +2,7 @@ package testkit
 
 import "os"
 
-// MatrixVariable has the value "whole" under `make test-matrix`. The SDKs' scripts and scripts/mutants.sh read it too.
+// MatrixVariable has the value "whole" under `make test-matrix`. The SDKs' scripts read it too.
 const MatrixVariable = "ASSENT_TEST_MATRIX"
 
 // Sample returns all values for the whole matrix, and otherwise only the one whose turn it is. A test that multiplies the
