@@ -14,7 +14,7 @@ import (
 // extras holds the texts of those statements.
 type extras struct {
 	before, after, cleanUp []string
-	// limit bounds the round trip, if the server does not bound all of it. Otherwise it is 0.
+	// limit bounds PREPARE TRANSACTION, if the server does not bound its lock waits. Otherwise it is 0.
 	limit time.Duration
 }
 
@@ -30,19 +30,19 @@ func newFastPathTimeouts(lock, statement time.Duration) fastPathTimeouts {
 
 var checkAlways = pghandler.Check(pghandler.SinceBegin, 0)
 
-// extras returns what a branch with the given number of statements needs. pooled is nil for a direct connection.
+// extras returns what a branch needs. pooled is nil for a direct connection.
 //
 // Deferred constraints would run within PREPARE TRANSACTION, where no statement timeout applies, and after which it is too
 // late for pghandler.Check. So checkConstraints runs them earlier, unless the user has deferred triggers. If such a trigger
 // posts two legs under a deferred check, checkConstraints would check the first leg by itself.
-func (t fastPathTimeouts) extras(facts schemaFacts, statements int, pooled *sharedSession) (e extras) {
+func (t fastPathTimeouts) extras(facts schemaFacts, pooled *sharedSession) (e extras) {
 	switch {
 	case facts.noHandlers && facts.defersTriggers: // how long the triggers will take is not known yet
 		e.after = []string{checkAlways}
 	case facts.noHandlers:
 		e.after = []string{checkConstraints, t.checkIfSlow}
 	case facts.defersTriggers:
-		e.before, e.limit = []string{t.lift}, time.Duration(statements+1)*t.statement
+		e.before, e.limit = []string{t.lift}, t.statement
 	default:
 		e.before, e.after = []string{t.lift}, []string{checkConstraints}
 	}
