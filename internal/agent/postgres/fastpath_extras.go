@@ -3,6 +3,7 @@ package postgres
 import (
 	"time"
 
+	"github.com/assent-tx/assent/internal/sdk/agentlink"
 	"github.com/assent-tx/assent/internal/sdk/pghandler"
 )
 
@@ -11,9 +12,10 @@ import (
 //
 //	BEGIN, outcome row, before, the work, after, Settle, PREPARE TRANSACTION, cleanUp
 
-// extras holds the texts of those statements.
+// extras holds those statements.
 type extras struct {
-	before, after, cleanUp []string
+	before, cleanUp []string
+	after           []agentlink.Statement
 	// limit bounds PREPARE TRANSACTION, if the server does not bound its lock waits. Otherwise it is 0.
 	limit time.Duration
 }
@@ -28,8 +30,6 @@ func newFastPathTimeouts(lock, statement time.Duration) fastPathTimeouts {
 	return fastPathTimeouts{pghandler.Lift(lock), pghandler.Check(pghandler.SinceBegin, lock), statement}
 }
 
-var checkAlways = pghandler.Check(pghandler.SinceBegin, 0)
-
 // extras returns what a branch needs. pooled is nil for a direct connection.
 //
 // Deferred constraints would run within PREPARE TRANSACTION, where no statement timeout applies, and after which it is too
@@ -38,13 +38,13 @@ var checkAlways = pghandler.Check(pghandler.SinceBegin, 0)
 func (t fastPathTimeouts) extras(facts schemaFacts, pooled *sharedSession) (e extras) {
 	switch {
 	case facts.noHandlers && facts.defersTriggers: // how long the triggers will take is not known yet
-		e.after = []string{checkAlways}
+		e.after = []agentlink.Statement{{SQL: pghandler.CheckChanged, Params: [][]byte{[]byte(facts.searched)}}}
 	case facts.noHandlers:
-		e.after = []string{checkConstraints, t.checkIfSlow}
+		e.after = []agentlink.Statement{{SQL: checkConstraints}, {SQL: t.checkIfSlow}}
 	case facts.defersTriggers:
 		e.before, e.limit = []string{t.lift}, t.statement
 	default:
-		e.before, e.after = []string{t.lift}, []string{checkConstraints}
+		e.before, e.after = []string{t.lift}, []agentlink.Statement{{SQL: checkConstraints}}
 	}
 	if pooled != nil && !facts.noFunctions { // the pooler keeps the server session until the round trip ends
 		e.before, e.cleanUp = append(e.before, pooled.stashSettings()), []string{restoreStashed, releaseLocks}

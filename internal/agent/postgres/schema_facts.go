@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -16,13 +17,14 @@ type schemaFacts struct {
 	// noDeferrable is true if the database has no deferrable constraint. If such a constraint has been added since, the
 	// group's commit still checks it. If the commit fails, the calls run alone.
 	noDeferrable   bool
-	someImmediate  bool // a deferrable constraint is initially immediate
-	defersTriggers bool // a trigger of the user's is deferrable, as opposed to a foreign key or a unique constraint
-	keepsKeys      bool // a sequence caches values, and no function, column default or view calls currval or lastval
-	runsBlocks     bool // the role may run DO
-	noHandlers     bool // no function can catch a lock timeout; see package pghandler
-	noFunctions    bool // the user has no function, except in C
-	noRules        bool // the user has no rule, except those that define views
+	someImmediate  bool   // a deferrable constraint is initially immediate
+	defersTriggers bool   // a trigger of the user's is deferrable, as opposed to a foreign key or a unique constraint
+	keepsKeys      bool   // a sequence caches values, and no function, column default or view calls currval or lastval
+	runsBlocks     bool   // the role may run DO
+	noHandlers     bool   // no function can catch a lock timeout; see package pghandler
+	noFunctions    bool   // the user has no function, except in C
+	noRules        bool   // the user has no rule, except those that define views
+	searched       string // the pghandler.Fingerprint for which noHandlers was determined, or ""
 	readAt         time.Time
 }
 
@@ -31,16 +33,16 @@ const (
 	readSchemaFacts = `SELECT NOT EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgdeferrable),
 		EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgdeferrable AND NOT tginitdeferred),
 		EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgdeferrable AND NOT tgisinternal),
-		EXISTS (SELECT FROM pg_catalog.pg_sequence WHERE seqcache > 1) AND NOT EXISTS (
+		EXISTS (SELECT FROM pg_catalog.pg_language WHERE lanname = 'plpgsql' AND has_language_privilege(oid, 'USAGE')),
+		NOT EXISTS (SELECT FROM pg_catalog.pg_rewrite WHERE oid >= 16384 AND rulename <> '_RETURN')`
+	// readFunctionFacts is separate, because some databases hide pg_proc. The zero values of these facts are safe.
+	readFunctionFacts = `SELECT EXISTS (SELECT FROM pg_catalog.pg_sequence WHERE seqcache > 1) AND NOT EXISTS (
 		SELECT FROM pg_catalog.pg_proc WHERE oid >= 16384 AND prosrc ~* 'currval|lastval'
 		UNION ALL SELECT FROM pg_catalog.pg_proc p WHERE oid >= 16384 AND prosrc = '' AND p::text ~ ` + callsKeyReader + `
 		UNION ALL SELECT FROM pg_catalog.pg_attrdef WHERE adbin::text ~ ` + callsKeyReader + `
 		UNION ALL SELECT FROM pg_catalog.pg_rewrite WHERE oid >= 16384 AND ev_action::text ~ ` + callsKeyReader + `),
-		EXISTS (SELECT FROM pg_catalog.pg_language WHERE lanname = 'plpgsql' AND has_language_privilege(oid, 'USAGE')),
-		NOT ` + pghandler.Exists + `,
 		NOT EXISTS (SELECT ` + pghandler.UserFunctions + `
-			prolang NOT IN (SELECT oid FROM pg_catalog.pg_language WHERE lanname IN ('c', 'internal')) END),
-		NOT EXISTS (SELECT FROM pg_catalog.pg_rewrite WHERE oid >= 16384 AND rulename <> '_RETURN')`
+			prolang NOT IN (SELECT oid FROM pg_catalog.pg_language WHERE lanname IN ('c', 'internal')) END), ` + pghandler.Fingerprint
 	// callsKeyReader is a pattern for a stored expression that calls currval or lastval. Matching the stored form
 	// avoids pg_get_expr, which can wait for a table's lock.
 	callsKeyReader = `(SELECT format(':funcid (%s|%s) ', 'pg_catalog.currval'::regproc::oid, 'pg_catalog.lastval'::regproc::oid))`
@@ -49,7 +51,10 @@ const (
 )
 
 // schemaCache has the latest schemaFacts.
-type schemaCache struct{ latest atomic.Pointer[schemaFacts] }
+type schemaCache struct {
+	latest    atomic.Pointer[schemaFacts]
+	searching sync.Mutex // held during a search for handlers that replaces an earlier one
+}
 
 // current returns the zero value unless the facts are recent.
 func (c *schemaCache) current() schemaFacts {
@@ -74,7 +79,7 @@ func (c *schemaCache) refreshed(ctx context.Context, pg *pgconn.PgConn) schemaFa
 	if f := c.current(); !f.readAt.IsZero() || status == 'E' {
 		return f
 	}
-	// The query fails if the role cannot read the catalog, which must not abort the caller's transaction. Any other error
+	// A query fails if the role cannot read the catalog, which must not abort the caller's transaction. Any other error
 	// here also fails the caller's next statement.
 	if status == 'T' {
 		if pg.Exec(ctx, `SAVEPOINT assent_facts`).Close() != nil {
@@ -83,16 +88,41 @@ func (c *schemaCache) refreshed(ctx context.Context, pg *pgconn.PgConn) schemaFa
 		defer func() { _ = pg.Exec(ctx, `ROLLBACK TO assent_facts; RELEASE assent_facts`).Close() }()
 	}
 	f := schemaFacts{readAt: time.Now()}
-	result := pg.ExecParams(ctx, readSchemaFacts, nil, nil, nil, nil).Read()
-	if result.Err == nil {
-		for i, fact := range []*bool{
-			&f.noDeferrable, &f.someImmediate, &f.defersTriggers, &f.keepsKeys, &f.runsBlocks, &f.noHandlers, &f.noFunctions, &f.noRules,
-		} {
-			*fact = string(result.Rows[0][i]) == "t"
+	var fingerprint string
+	_, err := readFacts(ctx, pg, readSchemaFacts, &f.noDeferrable, &f.someImmediate, &f.defersTriggers, &f.runsBlocks, &f.noRules)
+	if err == nil {
+		fingerprint, err = readFacts(ctx, pg, readFunctionFacts, &f.keepsKeys, &f.noFunctions)
+	}
+	if previous := c.latest.Load(); err == nil && previous != nil && previous.searched != "" {
+		f.noHandlers, f.searched = previous.noHandlers, previous.searched
+		if f.searched != fingerprint {
+			if !c.searching.TryLock() {
+				return f // a check after the work makes up for an outdated noHandlers
+			}
+			defer c.searching.Unlock()
 		}
 	}
-	if result.Err == nil || sqlState(result.Err) != "" { // a lost connection says nothing about the next attempt
+	if err == nil && f.searched != fingerprint {
+		f.noHandlers, f.searched = false, ""
+		if _, err = readFacts(ctx, pg, `SELECT NOT `+pghandler.Exists, &f.noHandlers); err == nil {
+			f.searched = fingerprint
+		}
+	}
+	if err == nil || sqlState(err) != "" { // a lost connection says nothing about the next attempt
 		c.latest.Store(&f)
 	}
 	return f
+}
+
+// readFacts sets facts from the first columns of a query's row, and returns the text of its last column.
+func readFacts(ctx context.Context, pg *pgconn.PgConn, query string, facts ...*bool) (last string, err error) {
+	result := pg.ExecParams(ctx, query, nil, nil, nil, nil).Read()
+	if result.Err != nil {
+		return "", result.Err
+	}
+	row := result.Rows[0]
+	for i, fact := range facts {
+		*fact = string(row[i]) == "t"
+	}
+	return string(row[len(row)-1]), nil
 }

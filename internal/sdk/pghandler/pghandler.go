@@ -34,7 +34,11 @@ const Functions = UserFunctions + `prolang >= 16384
 // Exists is an SQL condition that holds if the database has any of Functions.
 const Exists = `EXISTS (SELECT ` + Functions + `)`
 
-// Lifetime is how long the result of Exists may be cached.
+// Fingerprint is an SQL expression whose text changes when a function is added, changed or dropped. Until then, the result of
+// Exists stays valid. It is cheap, because it reads no function's text. assent_v1.begin_work repeats this expression.
+const Fingerprint = `(SELECT pg_catalog.concat(count(*), ' ', sum(xmin::text::bigint)) FROM pg_catalog.pg_proc WHERE oid >= 16384)`
+
+// Lifetime is how long the result of Exists may be cached without a look at the Fingerprint.
 const Lifetime = 10 * time.Second
 
 // Lift returns a statement that turns a lock timeout off for the rest of the transaction. If the work has set another
@@ -56,9 +60,13 @@ const missingSetting = "assent.a_function_may_have_caught_a_lock_timeout"
 // Check returns a statement that fails if the timeout has passed since a given time, and the database has any of Functions.
 // The subquery makes the server test the time first.
 func Check(since string, timeout time.Duration) string {
-	return `SELECT pg_catalog.current_setting('` + missingSetting + `') ` + Functions +
-		` AND (SELECT pg_catalog.clock_timestamp() - ` + since + ` >= ` + interval(timeout) + `)`
+	return failIfAny + ` AND (SELECT pg_catalog.clock_timestamp() - ` + since + ` >= ` + interval(timeout) + `)`
 }
+
+// CheckChanged is like Check, for work that has yet to run. It searches only if the Fingerprint is no longer $1.
+const CheckChanged = failIfAny + ` AND (SELECT ` + Fingerprint + ` <> $1)`
+
+const failIfAny = `SELECT pg_catalog.current_setting('` + missingSetting + `') ` + Functions
 
 // CheckFailed reports whether err is the error that Check provokes.
 func CheckFailed(err error) bool {
