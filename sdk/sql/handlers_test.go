@@ -37,3 +37,22 @@ func functionsCannotSwallowLockTimeouts(t *testing.T, b *bank) {
 		b.wantEffects(c, 0)
 	}
 }
+
+// Searching the text of all functions is too slow for every branch. An operator that hides ~* counts the searches.
+func unchangedFunctionsAreNotSearched(t *testing.T, b *bank) {
+	b.exec(`CREATE SEQUENCE searches`,
+		`CREATE FUNCTION noted(text, text) RETURNS bool LANGUAGE sql AS $$ SELECT nextval('public.searches') < 0 $$`,
+		`CREATE OPERATOR ~* (LEFTARG = text, RIGHTARG = text, FUNCTION = noted)`)
+	db := b.connect(b.server.DSN(b.name) + "&search_path=public,pg_catalog")
+	db.SetMaxOpenConns(1)
+	b.thin = &thin{db: db, service: b.service}
+	searchesAfterBranch := func() string {
+		want(t, b, newBranch(operation{}).with("one_phase", true), "prepare", 200, `"yes"`)
+		return b.value(`SELECT coalesce(pg_sequence_last_value('searches'), 0)`)
+	}
+	first, second := searchesAfterBranch(), searchesAfterBranch()
+	b.exec(`CREATE OR REPLACE FUNCTION noted(text, text) RETURNS bool LANGUAGE sql AS $$ SELECT nextval('public.searches') < -1 $$`)
+	if changed := searchesAfterBranch(); first == "0" || second != first || changed == second {
+		t.Errorf("the searches numbered %s, then %s, and %s after a function had changed", first, second, changed)
+	}
+}

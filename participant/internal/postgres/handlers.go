@@ -5,6 +5,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -13,26 +14,48 @@ import (
 
 // handlerCache remembers whether the database has a function that may catch a lock timeout; see package pghandler.
 type handlerCache struct {
-	none   atomic.Bool
-	readAt atomic.Pointer[time.Time]
+	latest     atomic.Pointer[handlerSearch]
+	refreshing sync.Mutex // held while a search replaces an earlier one
 }
 
-// refresh searches the catalog, unless that was done recently. A role that may not read the catalog must assume a handler.
+type handlerSearch struct {
+	none        bool
+	fingerprint string // see pghandler.Fingerprint
+	at          time.Time
+}
+
+// none reports whether the latest search has found no handler.
+func (c *handlerCache) none() bool {
+	s := c.latest.Load()
+	return s != nil && s.none
+}
+
+// refresh searches the catalog, unless that was done recently or no function has changed. A role that may not read the catalog
+// must assume a handler.
 func (c *handlerCache) refresh(ctx context.Context, tx *sql.Tx) error {
-	if at := c.readAt.Load(); at != nil && time.Since(*at) < pghandler.Lifetime {
-		return nil
+	previous := c.latest.Load()
+	if previous != nil {
+		// While another caller refreshes, pghandler.Check makes up for an outdated result.
+		if time.Since(previous.at) < pghandler.Lifetime || !c.refreshing.TryLock() {
+			return nil
+		}
+		defer c.refreshing.Unlock()
 	}
 	var readable bool
+	s := handlerSearch{at: time.Now()}
 	err := tx.QueryRowContext(ctx, `SELECT pg_catalog.has_table_privilege('pg_catalog.pg_proc', 'SELECT')`).Scan(&readable)
-	none := false
 	if err == nil && readable {
-		err = tx.QueryRowContext(ctx, `SELECT NOT `+pghandler.Exists).Scan(&none)
+		err = tx.QueryRowContext(ctx, `SELECT `+pghandler.Fingerprint).Scan(&s.fingerprint)
+	}
+	if previous != nil && previous.fingerprint == s.fingerprint {
+		s.none = previous.none
+	} else if err == nil && readable {
+		err = tx.QueryRowContext(ctx, `SELECT NOT `+pghandler.Exists).Scan(&s.none)
 	}
 	if err != nil {
 		return fmt.Errorf("look for functions with exception handlers: %w", err)
 	}
-	c.none.Store(none)
-	c.readAt.Store(new(time.Now()))
+	c.latest.Store(&s)
 	return nil
 }
 
@@ -41,9 +64,9 @@ func (c *handlerCache) refresh(ctx context.Context, tx *sql.Tx) error {
 func (c *handlerCache) explain(err error) error {
 	switch {
 	case pghandler.CheckFailed(err):
-		c.readAt.Store(nil)
+		c.latest.Store(nil)
 		return lockTimeoutError(pghandler.Caught)
-	case SQLState(err) == queryCanceled && !c.none.Load():
+	case SQLState(err) == queryCanceled && !c.none():
 		return lockTimeoutError(ServerMessage(err))
 	}
 	return err
@@ -60,7 +83,7 @@ func (d driver) ShieldWork(ctx context.Context, tx *sql.Tx, work func() error) e
 		return err
 	}
 	timeout := d.B.Timeouts.Lock
-	if !d.handlers.none.Load() {
+	if !d.handlers.none() {
 		if _, err := tx.ExecContext(ctx, pghandler.Lift(timeout)); err != nil {
 			return err
 		}
@@ -94,7 +117,7 @@ func (driver) KeepLockTimeout(ctx context.Context, tx *sql.Tx, f func() error) e
 
 // shieldStatements is like ShieldWork, for statements that are sent in one string.
 func (d driver) shieldStatements(statements string) string {
-	if d.handlers.none.Load() {
+	if d.handlers.none() {
 		return statements + "; " + pghandler.Check(pghandler.SinceRequest, d.B.Timeouts.Lock)
 	}
 	return pghandler.Lift(d.B.Timeouts.Lock) + "; " + statements
