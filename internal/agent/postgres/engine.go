@@ -52,7 +52,7 @@ func (e *engine) freshSettings(step sqlagent.Step, reset string, facts schemaFac
 		lockMs = 0
 	}
 	timeouts := fmt.Sprintf(`SET LOCAL lock_timeout = %d; SET LOCAL statement_timeout = %d`, lockMs, max(statement.Milliseconds(), 1))
-	return strings.Join(slices.Concat([]string{reset}, facts.initialModes(), []string{timeouts}), "; ")
+	return strings.Join(slices.Concat([]string{reset}, facts.modesAfter(step), []string{timeouts}), "; ")
 }
 
 // MayDefer implements sqlagent.Engine.

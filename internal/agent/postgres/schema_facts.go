@@ -18,6 +18,7 @@ type schemaFacts struct {
 	// group's commit still checks it. If the commit fails, the calls run alone.
 	noDeferrable   bool
 	someImmediate  bool   // a deferrable constraint is initially immediate
+	noDeferred     bool   // no constraint is initially deferred
 	defersTriggers bool   // a trigger of the user's is deferrable, as opposed to a foreign key or a unique constraint
 	keepsKeys      bool   // a sequence caches values, and no function, column default or view calls currval or lastval
 	runsBlocks     bool   // the role may run DO
@@ -32,6 +33,7 @@ const (
 	// The OIDs of users' objects begin at 16384.
 	readSchemaFacts = `SELECT NOT EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgdeferrable),
 		EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgdeferrable AND NOT tginitdeferred),
+		NOT EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tginitdeferred),
 		EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgdeferrable AND NOT tgisinternal),
 		EXISTS (SELECT FROM pg_catalog.pg_language WHERE lanname = 'plpgsql' AND has_language_privilege(oid, 'USAGE')),
 		NOT EXISTS (SELECT FROM pg_catalog.pg_rewrite WHERE oid >= 16384 AND rulename <> '_RETURN')`
@@ -89,7 +91,8 @@ func (c *schemaCache) refreshed(ctx context.Context, pg *pgconn.PgConn) schemaFa
 	}
 	f := schemaFacts{readAt: time.Now()}
 	var fingerprint string
-	_, err := readFacts(ctx, pg, readSchemaFacts, &f.noDeferrable, &f.someImmediate, &f.defersTriggers, &f.runsBlocks, &f.noRules)
+	_, err := readFacts(ctx, pg, readSchemaFacts,
+		&f.noDeferrable, &f.someImmediate, &f.noDeferred, &f.defersTriggers, &f.runsBlocks, &f.noRules)
 	if err == nil {
 		fingerprint, err = readFacts(ctx, pg, readFunctionFacts, &f.keepsKeys, &f.noFunctions)
 	}

@@ -16,23 +16,46 @@ import (
 // precedes only work whose text calls currval or lastval.
 const forgetKeys = `DISCARD SEQUENCES`
 
-// restoreImmediate follows deferConstraints, which also defers the constraints that are initially immediate. PostgreSQL has
-// no statement that restores the initial modes. A name can stand for several constraints in its schema, and stays deferred
-// if one of them is initially deferred. The block looks the names up each time, because a dropped name would be an error.
-const restoreImmediate = `DO $$DECLARE names text := (SELECT string_agg(name, ', ') FROM (
+// restoreModes follows deferConstraints, which also defers the constraints that are initially immediate. PostgreSQL has no
+// statement that restores the initial modes, so the block names the constraints of one mode. Each name takes time, so those
+// are the deferred ones if they are fewer, and the server accepts all of their names. A name can stand for several constraints
+// in its schema, and stays deferred if one of them is initially deferred. The block looks the names up each time, because a
+// dropped name would be an error.
+const restoreModes = `DO $$DECLARE
+	defers boolean := (SELECT 2 * count(*) FILTER (WHERE condeferred) < count(*) FROM pg_catalog.pg_constraint WHERE condeferrable)
+		AND NOT EXISTS (SELECT FROM pg_catalog.pg_constraint d JOIN pg_catalog.pg_constraint namesake USING (conname, connamespace)
+			WHERE d.condeferred AND NOT (namesake.condeferrable AND has_schema_privilege(connamespace, 'USAGE')));
+	names text := (SELECT string_agg(name, ', ') FROM (
 		SELECT format('%s.%I', connamespace::regnamespace, conname) AS name FROM pg_catalog.pg_constraint
-		WHERE condeferrable AND has_schema_privilege(connamespace, 'USAGE') AND NOT pg_is_other_temp_schema(connamespace)
-		GROUP BY connamespace, conname HAVING NOT bool_or(condeferred)) AS immediate);
-	BEGIN IF names IS NOT NULL THEN EXECUTE 'SET CONSTRAINTS ' || names || ' IMMEDIATE'; END IF; END$$`
+		WHERE condeferrable AND (condeferred OR NOT defers)
+			AND has_schema_privilege(connamespace, 'USAGE') AND NOT pg_is_other_temp_schema(connamespace)
+		GROUP BY connamespace, conname HAVING bool_or(condeferred) = defers) AS named);
+	BEGIN
+		IF defers THEN SET CONSTRAINTS ALL IMMEDIATE; END IF;
+		IF names IS NOT NULL THEN EXECUTE 'SET CONSTRAINTS ' || names || CASE WHEN defers THEN ' DEFERRED' ELSE ' IMMEDIATE' END; END IF;
+	END$$`
 
 var directReset = []string{resetSettings, groupSettings}
 
-// initialModes returns the statements that must follow deferConstraints, if more work follows in the transaction.
+// initialModes returns the statements that must follow deferConstraints, if more work follows in the transaction. They may
+// run pending checks, so they must not interrupt a phase.
 func (f schemaFacts) initialModes() []string {
-	if f.someImmediate && f.runsBlocks {
-		return []string{restoreImmediate}
+	switch {
+	case f.someImmediate && f.noDeferred:
+		return []string{checkConstraints}
+	case f.someImmediate && f.runsBlocks:
+		return []string{restoreModes}
 	}
 	return nil
+}
+
+// modesAfter returns initialModes for a step that resets the settings and begins a rehearsal. Such a step without statements
+// lies within a rehearsal, whose checks must stay pending.
+func (f schemaFacts) modesAfter(step sqlagent.Step) []string {
+	if len(step.Statements) == 0 {
+		return nil
+	}
+	return f.initialModes()
 }
 
 // forgetsKeysAt reports whether forgetKeys must precede steps[i]. Only the first step of a phase or of a
@@ -64,7 +87,7 @@ func (tx *groupTx) beforeStep(steps []sqlagent.Step, i int) (texts []string) {
 // afterStep returns the statements that follow a step in a group.
 func (tx *groupTx) afterStep(step sqlagent.Step) []string {
 	if step.ResetsSettings {
-		return slices.Concat(tx.reset, tx.facts.initialModes())
+		return slices.Concat(tx.reset, tx.facts.modesAfter(step))
 	}
 	return nil
 }
