@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 
 	"github.com/alecthomas/kong"
 
@@ -28,7 +29,7 @@ func checkOperations(ctx context.Context, std *streams, database agent.Operation
 	for _, problem := range report.Problems {
 		fmt.Fprintln(std.out, report.File+": "+problem)
 	}
-	for _, warning := range report.Warnings {
+	for _, warning := range slices.Concat(report.Warnings, report.Suspicions) {
 		fmt.Fprintln(std.out, report.File+": warning: "+warning)
 	}
 	if strict {

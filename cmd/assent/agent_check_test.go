@@ -110,3 +110,20 @@ func TestRestrictedRoleLearnsWhatItLacks(t *testing.T) {
 		})
 	}
 }
+
+// A warning that is guessed from the text of a function may be wrong, so it cannot fail a check.
+func TestSuspicionPassesStrictCheck(t *testing.T) {
+	t.Parallel()
+	d, path := startDatabase(t, "postgres"), filepath.Join(t.TempDir(), "bank.yaml")
+	if err := os.WriteFile(path, []byte("operations:\n  ring: {locks: [jobs], statements: [{sql: SELECT ring()}]}\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := d.query(`CREATE FUNCTION ring() RETURNS void LANGUAGE sql AS 'NOTIFY jobs'`); err != nil {
+		t.Fatal(err)
+	}
+	code, out, errText := assent(t, "", "agent", "postgres", "--check", "--strict", "--operations", path, "--dsn", d.dsn)
+	if code != exitOK {
+		t.Errorf("exit code %d\n%s%s", code, out, errText)
+	}
+	wantTexts(t, out, "warning: operation ring calls ring", "is valid")
+}

@@ -42,11 +42,12 @@ type OperationsChecker interface {
 
 // OperationsReport is the result of checking an operations file.
 type OperationsReport struct {
-	File     string
-	Problems []string // these fail every check
-	Warnings []string // these fail only a strict check
-	Notes    []string // what a strict check has left untested
-	Derived  string   // an operations file with the reservations that were derived from declared changes; may be empty
+	File       string
+	Problems   []string // these fail every check
+	Warnings   []string // these fail only a strict check
+	Suspicions []string // warnings that are guessed from the text of functions, and therefore fail no check
+	Notes      []string // what a strict check has left untested
+	Derived    string   // an operations file with the reservations that were derived from declared changes; may be empty
 }
 
 // Environment is what an agent provides to its database.

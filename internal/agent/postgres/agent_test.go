@@ -65,6 +65,13 @@ func TestAgentSuiteOnASharedServer(t *testing.T) {
 		"warns of functions": warnsOfFunctions, "the fast path runs statements once": fastPathRunsStatementsOnce,
 		"the fast path restores settings": fastPathRestoresSettings, "the fast path keeps checks deferred": fastPathKeepsChecksDeferred,
 		"functions are hidden": functionsAreHidden, "a deferred trigger times out behind a pooler": deferredTriggerTimesOutBehindPooler,
+
+		"a deferred trigger times out after many statements": deferredTriggerTimesOutAfterManyStatements,
+		"a deferred trigger ends with its branch":            deferredTriggerEndsWithItsBranch,
+		"unchanged functions are not searched":               unchangedFunctionsAreNotSearched,
+		"initial modes name few constraints":                 initialModesNameFewConstraints,
+		"hidden functions keep checks deferred":              hiddenFunctionsKeepChecksDeferred,
+		"the fast path takes JSON lists":                     fastPathTakesJSONLists,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, b) })
 	}

@@ -111,9 +111,9 @@ func (s *Settings) CheckOperations(ctx context.Context, log *slog.Logger) (repor
 		return report, err
 	}
 	if warning := d.handlerWarning(ctx, s.IsolationLevel()); warning != "" && (len(operations) > 0 || s.AllowSQL) {
-		report.Warnings = append(report.Warnings, warning)
+		report.Suspicions = append(report.Suspicions, warning)
 	}
-	report.Warnings = append(report.Warnings, d.notificationWarnings(ctx, operations)...)
+	report.Suspicions = append(report.Suspicions, d.notificationWarnings(ctx, operations)...)
 	warnings, err := d.tableWarnings(ctx)
 	report.Warnings = append(report.Warnings, warnings...)
 	return report, err

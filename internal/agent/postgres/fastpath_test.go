@@ -59,14 +59,16 @@ func fastPathRestoresSettings(t *testing.T, b *fixture) {
 	}
 }
 
+// ledger posts two legs for each sale, under a deferred check.
+const ledger = `CREATE TABLE sale (n int); CREATE TABLE leg (n int);
+	CREATE FUNCTION post() RETURNS trigger LANGUAGE plpgsql AS
+		'BEGIN INSERT INTO leg VALUES (5); INSERT INTO leg VALUES (-5); RETURN NULL; END';
+	CREATE FUNCTION balanced() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN ASSERT (SELECT sum(n) FROM leg) = 0; RETURN NULL; END';
+	CREATE CONSTRAINT TRIGGER post AFTER INSERT ON sale INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION post();
+	CREATE CONSTRAINT TRIGGER balanced AFTER INSERT ON leg INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION balanced();`
+
 // At the end of a transaction, a deferred check waits for the other deferred triggers.
 func fastPathKeepsChecksDeferred(t *testing.T, b *fixture) {
-	const ledger = `CREATE TABLE sale (n int); CREATE TABLE leg (n int);
-		CREATE FUNCTION post() RETURNS trigger LANGUAGE plpgsql AS
-			'BEGIN INSERT INTO leg VALUES (5); INSERT INTO leg VALUES (-5); RETURN NULL; END';
-		CREATE FUNCTION balanced() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN ASSERT (SELECT sum(n) FROM leg) = 0; RETURN NULL; END';
-		CREATE CONSTRAINT TRIGGER post AFTER INSERT ON sale INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION post();
-		CREATE CONSTRAINT TRIGGER balanced AFTER INSERT ON leg INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION balanced();`
 	for _, schema := range []string{ledger, ledger + swallowing} {
 		dsn := b.database(t)
 		mustExec(t, open(t, dsn), schema)
@@ -74,4 +76,15 @@ func fastPathKeepsChecksDeferred(t *testing.T, b *fixture) {
 		a.runBranch(t, 0, "yes", op(take5)) // enables the fast path
 		a.runBranch(t, 0, "yes", sqlOp(`INSERT INTO sale VALUES (1)`))
 	}
+}
+
+// A list for a JSON parameter needs no conversion, so its branch keeps the fast path.
+func fastPathTakesJSONLists(t *testing.T, b *fixture) {
+	dsn := b.database(t)
+	mustExec(t, open(t, dsn), ledger+`ALTER TABLE sale ADD lines jsonb`)
+	a := start(t, dsn, nil)
+	a.runBranch(t, 0, "yes", op(take5)) // enables the fast path
+	const sell = `{"sql":"INSERT INTO sale (lines) VALUES ($1)","args":[[1,2]]}`
+	a.runBranch(t, 0, "yes", op(sell))
+	a.runBranch(t, 0, "yes", op(take5, sell))
 }

@@ -3,10 +3,13 @@
 package postgres
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
 	"path/filepath"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -83,6 +86,79 @@ func deferredTriggerTimesOutBehindPooler(t *testing.T, b *fixture) {
 	vote(t, a, prepareCall(newID(), sqlOp(`INSERT INTO late VALUES (1)`)), "no", "57014, retryable")
 }
 
+// The deferred triggers of a branch have one statement timeout, however many statements precede them.
+func deferredTriggerTimesOutAfterManyStatements(t *testing.T, b *fixture) {
+	dsn := b.database(t)
+	db := open(t, dsn)
+	mustExec(t, db, swallowing)
+	a := start(t, dsn, func(s *Settings) { s.Isolation, s.StatementTimeout = "read committed", time.Second })
+	a.runBranch(t, 0, "yes", op(take5)) // enables the fast path
+	held, err := db.Begin()
+	testkit.NoError(t, err)
+	defer func() { _ = held.Rollback() }()
+	_, err = held.Exec(`SELECT FROM account WHERE id = 2 FOR UPDATE`)
+	testkit.NoError(t, err)
+	ctx, cancel := context.WithTimeout(t.Context(), deadline)
+	defer cancel()
+	v, err := a.Prepare(ctx, prepareCall(newID(), op(slices.Repeat([]string{`{"sql":"INSERT INTO late VALUES (1)"}`}, 40)...)))
+	if err != nil || v.Vote != "no" || !v.Retryable {
+		t.Fatalf("voted %+v, %v; want a retryable no", v, err)
+	}
+}
+
+// The server must not keep waiting, with the branch's row locks, once the branch is rolled back.
+func deferredTriggerEndsWithItsBranch(t *testing.T, b *fixture) {
+	pooler, dsn := b.Bouncer(t, "pool_mode = transaction"), b.database(t)
+	db := open(t, dsn)
+	mustExec(t, db, swallowing)
+	pooled := strings.Replace(dsn, fmt.Sprint(":", b.Port, "/"), fmt.Sprint(":", pooler.Port, "/"), 1)
+	a := start(t, pooled, func(s *Settings) { s.Isolation, s.StatementTimeout = "read committed", time.Hour })
+	a.runBranch(t, 0, "yes", op(take5)) // enables the fast path
+	held, err := db.Begin()
+	testkit.NoError(t, err)
+	defer func() { _ = held.Rollback() }()
+	_, err = held.Exec(`SELECT FROM account WHERE id = 2 FOR UPDATE`)
+	testkit.NoError(t, err)
+	ctx, cancel := context.WithTimeout(t.Context(), deadline)
+	var call sync.WaitGroup
+	defer call.Wait()
+	defer cancel()
+	id := newID()
+	call.Go(func() { _, _ = a.Prepare(ctx, prepareCall(id, sqlOp(`INSERT INTO late VALUES (1)`))) })
+	const waits = `SELECT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock')`
+	testkit.Await(t, "the trigger waits", func() bool { return queryValue[bool](t, db, waits) })
+	testkit.EventuallyContext(ctx, t, func() error {
+		_, err := a.Finish(ctx, finishCall(id, participant.PhaseRollback))
+		return err
+	})
+	testkit.AwaitContext(ctx, t, "the trigger no longer waits", func() bool { return !queryValue[bool](t, db, waits) })
+}
+
+// Searching the text of all functions is too slow for every branch. An operator that hides ~* counts the searches.
+func unchangedFunctionsAreNotSearched(t *testing.T, b *fixture) {
+	dsn := b.database(t)
+	db := open(t, dsn)
+	mustExec(t, db, `CREATE FUNCTION nothing() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+		CREATE CONSTRAINT TRIGGER nothing AFTER INSERT ON effect INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION nothing();
+		CREATE SEQUENCE searches;
+		CREATE FUNCTION noted(text, text) RETURNS bool LANGUAGE sql AS $$ SELECT nextval('public.searches') < 0 $$;
+		CREATE OPERATOR ~* (LEFTARG = text, RIGHTARG = text, FUNCTION = noted);
+		DO $$ BEGIN EXECUTE format('ALTER DATABASE %I SET search_path = public, pg_catalog', current_database()); END $$`)
+	a := start(t, dsn, nil)
+	searches := func() int { return queryValue[int](t, db, `SELECT coalesce(pg_sequence_last_value('searches'), 0)`) }
+	a.runBranch(t, 0, "yes", op(take5)) // enables the fast path
+	a.runBranch(t, 0, "yes", op(take5))
+	before := searches()
+	a.runBranch(t, 0, "yes", op(take5))
+	expired := *a.schema.latest.Load()
+	expired.readAt = expired.readAt.Add(-schemaFactsLifetime)
+	a.schema.latest.Store(&expired)
+	a.runBranch(t, 0, "yes", op(take5))
+	if after := searches(); before == 0 || after != before {
+		t.Errorf("%d texts were searched at first, and %d later", before, after-before)
+	}
+}
+
 // Work that takes longer than the lock timeout has not necessarily waited for a lock.
 func slowWorkIsNotRefused(t *testing.T, b *fixture) {
 	for _, schema := range []string{`SELECT`, swallowing} {
@@ -108,14 +184,27 @@ func functionsAreHidden(t *testing.T, b *fixture) {
 	}
 }
 
+// A role that may not read the functions still learns of deferred triggers.
+func hiddenFunctionsKeepChecksDeferred(t *testing.T, b *fixture) {
+	dsn := b.database(t)
+	mustExec(t, open(t, dsn), ledger+`CREATE ROLE clerk_of_ledger LOGIN; GRANT ALL ON SCHEMA public TO clerk_of_ledger;
+		GRANT ALL ON account, sale, leg TO clerk_of_ledger; REVOKE SELECT ON pg_proc FROM PUBLIC`)
+	a := start(t, strings.Replace(dsn, "postgres@", "clerk_of_ledger@", 1), nil)
+	a.runBranch(t, 0, "yes", op(take5)) // enables the fast path
+	a.runBranch(t, 0, "yes", sqlOp(`INSERT INTO sale VALUES (1)`))
+}
+
 func warnsOfFunctions(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	db, s := open(t, dsn), &Settings{Connection: agent.Connection{DSN: dsn}}
-	mustExec(t, db, swallowing+`; CREATE FUNCTION ring() RETURNS void LANGUAGE sql AS $$ SELECT pg_notify('jobs', '') $$`)
+	mustExec(t, db, swallowing+`; CREATE FUNCTION ring() RETURNS void LANGUAGE sql AS $$ SELECT pg_notify('jobs', '') $$;
+		CREATE FUNCTION wants(notify bool) RETURNS bool LANGUAGE sql AS 'SELECT true WHERE notify AND true';
+		CREATE FUNCTION busy() RETURNS void LANGUAGE plpgsql AS 'BEGIN LOCK account; EXCEPTION WHEN lock_not_available THEN END'`)
 	s.Operations = filepath.Join(t.TempDir(), "operations.yaml")
 	writeOperations(t, s.Operations, `operations:
   call: {locks: [jobs], statements: [{sql: "SELECT Ring()"}]}
   name: {locks: [jobs], statements: [{sql: "SELECT 'ring()' AS ring"}]}
+  column: {locks: [jobs], statements: [{sql: "SELECT wants(true)"}]}
   reserve: {locks: [jobs], reserve: [{sql: "SELECT ring()"}], confirm: [], cancel: []}
 `)
 	for isolation, wantWarning := range map[string]bool{"serializable": true, "repeatable read": true, "auto": false} {
@@ -127,9 +216,12 @@ func warnsOfFunctions(t *testing.T, b *fixture) {
 		a.Close()
 		report, err := s.CheckOperations(t.Context(), slog.New(slog.DiscardHandler))
 		testkit.NoError(t, err)
-		warnings := strings.Join(report.Warnings, "\n")
+		warnings := strings.Join(report.Suspicions, "\n")
+		if all := strings.Join(report.Warnings, "\n"); strings.Contains(all, "OTHERS") || strings.Contains(all, "notification") {
+			t.Errorf("a guess would fail a strict check: %s", all)
+		}
 		for _, text := range []string{log.String(), warnings} {
-			if strings.Contains(text, "credit()") != wantWarning || strings.Contains(text, "assent_v1.") {
+			if strings.Contains(text, "credit()") != wantWarning || strings.Contains(text, "assent_v1.") || strings.Contains(text, "busy()") {
 				t.Errorf("at %s: %s", isolation, text)
 			}
 		}

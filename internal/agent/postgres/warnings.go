@@ -25,7 +25,7 @@ func (d *database) handlerWarning(ctx context.Context, level sql.IsolationLevel)
 	var count int
 	var examples sql.NullString
 	err := d.pool.QueryRow(ctx, `SELECT count(*), array_to_string((array_agg(oid::regprocedure::text ORDER BY proname))[1:5], ', ') `+
-		pghandler.Functions).Scan(&count, &examples)
+		pghandler.Functions+` AND (prolang >= 16384 OR prosrc ~* '(when|or)[[:space:]]+others[[:>:]]')`).Scan(&count, &examples)
 	if err != nil || count == 0 {
 		return ""
 	}
@@ -33,11 +33,14 @@ func (d *database) handlerWarning(ctx context.Context, level sql.IsolationLevel)
 		"(%d found, such as %s): have it raise them again, or use --isolation 'read committed'", count, examples.String)
 }
 
+// notifies is a pattern for a call of pg_notify or a NOTIFY statement, as opposed to a column with that name.
+const notifies = `\mpg_notify"?\s*\(|\mnotify\s+("[^"]+"|[\w%]+)\s*([,;']|$)`
+
 // notificationWarnings returns a warning for each operation that only queries, and calls a function that notifies. Such a
 // branch may vote read_only. It is then never prepared, so the server does not reject the notification.
 func (d *database) notificationWarnings(ctx context.Context, operations map[string][]string) (warnings []string) {
 	rows, _ := d.pool.Query(ctx, `SELECT DISTINCT proname::text `+pghandler.UserFunctions+
-		`prosrc ~* '[[:<:]](pg_)?notify[[:>:]]' END ORDER BY 1`) // CollectRows returns the error
+		`prosrc ~* $1 END ORDER BY 1`, notifies) // CollectRows returns the error
 	functions, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	if err != nil {
 		return nil
