@@ -25,11 +25,22 @@ func firstStatement(operations []*operation) *statement {
 	return nil
 }
 
-// checkLaterCall rejects operations that begin by asking about a statement of their branch's previous call.
+// checkLaterCall rejects operations that ask about a statement of their branch's previous call.
 func checkLaterCall(s *session, operations []*operation) error {
 	// MariaDB keeps its warnings until a statement uses a table, and the inspection uses none.
 	if st := firstStatement(operations); st != nil && (st.readsCount || st.readsWarnings && !s.mariaDB) {
 		return errEarlierCall
+	}
+	// FOUND_ROWS() describes the last SELECT, however many writes have followed it.
+	for _, op := range operations {
+		for i := range op.statements {
+			switch st := &op.statements[i]; {
+			case st.readsFound:
+				return errEarlierCall
+			case st.query, st.selects:
+				return nil
+			}
+		}
 	}
 	return nil
 }

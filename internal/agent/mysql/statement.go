@@ -27,6 +27,8 @@ type statement struct {
 	returning     bool   // it has the keyword RETURNING, which is an ordinary name on MySQL
 	lastInsertID  bool   // it may read the session's last generated key
 	readsCount    bool   // it calls ROW_COUNT or FOUND_ROWS
+	readsFound    bool   // it calls FOUND_ROWS
+	selects       bool   // it has a SELECT that is not a subquery, as INSERT … SELECT does
 	readsWarnings bool   // it reads @@warning_count
 	afresh        bool   // forgetKey must precede it, which also resets ROW_COUNT()
 	computes      bool   // a select list has a function, a subquery or CASE
@@ -178,7 +180,9 @@ func analyze(sql string) (*analysis, error) {
 		case strings.EqualFold(t.text, "LAST_INSERT_ID"), isVariable(ts, i, "last_insert_id"), isVariable(ts, i, "identity"):
 			s.lastInsertID = true
 		case t.is("ROW_COUNT", "FOUND_ROWS") && next.is("("):
-			s.readsCount = true
+			s.readsCount, s.readsFound = true, s.readsFound || t.is("FOUND_ROWS")
+		case t.is("SELECT") && !previous.is("("):
+			s.selects = true
 		case isVariable(ts, i, "warning_count"):
 			s.readsWarnings = true
 		}

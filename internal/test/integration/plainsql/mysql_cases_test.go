@@ -155,6 +155,14 @@ var mysqlCases = []*sqlCase{
 		only: outside(triggered), except: except(cannotSeeEarlier),
 	},
 	{
+		name: "FOUND_ROWS after a write", only: in(clientSQL), except: except(cannotSeeEarlier),
+		sql: list("SELECT SQL_CALC_FOUND_ROWS id FROM account ORDER BY id LIMIT 1", credit, "INSERT INTO log VALUES (FOUND_ROWS())"),
+	},
+	{
+		name: "FOUND_ROWS after a query of its own call", only: in(clientSQL).but(immediate).or(clientSQL | deferredRest),
+		sql: list(credit, "SELECT SQL_CALC_FOUND_ROWS id FROM account ORDER BY id LIMIT 1", "INSERT INTO log VALUES (FOUND_ROWS())"),
+	},
+	{
 		name: "warning_count", sql: list("INSERT IGNORE INTO account VALUES (1, 0)", "SELECT @@warning_count AS n"),
 		only:   outside(mySQL).or(clientSQL, own), // MySQL cannot prepare it, so the agent rejects a file that has it
 		except: except(refused(laterCalls.but(mariaDB), cannotSeeEarlier.refusal)),
