@@ -40,8 +40,9 @@ func (*cli) BeforeReset(ctx *kong.Context) error {
 
 // Command lines of every release mean the same today.
 func TestReleasedUsage(t *testing.T) {
-	if code, _, errText := assent(t, "", "version"); code != exitOK {
-		t.Fatal(code, errText)
+	// The helper assent would leave the other commands out of the model.
+	if code := run(t.Context(), []string{"version"}, &streams{nil, io.Discard, t.Output()}); code != exitOK {
+		t.Fatal(code)
 	}
 	now := usages(model.Load(), "assent")
 	if *recordUsage != "" {

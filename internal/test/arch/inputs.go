@@ -157,6 +157,7 @@ var RawInputs = map[string]string{
 	"internal/test/support/mutant":     "test builds only",
 	"internal/testbed/localserver":     "test bed",
 	"internal/testbed/serveproc":       "test bed",
+	"internal/test/support/testkit":    "test bed",
 	"internal/test/support/wiretest":   "test bed",
 	"internal/test/support/kafkatest":  "test bed",
 	"internal/test/support/mysqltest":  "test bed",
