@@ -30,7 +30,7 @@ func main() {
 	}
 }
 
-var errUsage = errors.New("usage: tiers run FILE COMMAND... | check TIER FILE... | packages FILTER... | select FILTER...")
+var errUsage = errors.New("usage: tiers (run FILE COMMAND... | check TIER FILE... | packages FILTER... | select FILTER...)")
 
 func dispatch(args []string) error {
 	if len(args) < 2 {
