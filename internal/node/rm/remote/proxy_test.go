@@ -63,13 +63,14 @@ func proxyTo(t *testing.T, service *httptest.Server, targets chan<- string) http
 			t.Error(err)
 			return
 		}
+		// The response must come first, because a gRPC server sends its settings as soon as it has a connection.
+		fmt.Fprint(near, "HTTP/1.0 200 Connection established\r\n\r\n")
 		for _, ends := range [][2]net.Conn{{near, far}, {far, near}} {
 			tunnels.Go(func() {
 				_, _ = io.Copy(ends[0], ends[1])
 				_ = ends[0].Close()
 			})
 		}
-		fmt.Fprint(near, "HTTP/1.0 200 Connection established\r\n\r\n")
 	}
 }
 
