@@ -63,6 +63,8 @@ func proxyTo(t *testing.T, service *httptest.Server, targets chan<- string) http
 			t.Error(err)
 			return
 		}
+		tunnels.Add(1) // after the response, the test may already be waiting for the tunnels
+		defer tunnels.Done()
 		// The response must come first, because a gRPC server sends its settings as soon as it has a connection.
 		fmt.Fprint(near, "HTTP/1.0 200 Connection established\r\n\r\n")
 		for _, ends := range [][2]net.Conn{{near, far}, {far, near}} {
