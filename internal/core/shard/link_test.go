@@ -2,6 +2,7 @@ package shard
 
 import (
 	"fmt"
+	"maps"
 	"testing"
 
 	"github.com/assent-tx/assent/internal/core/lock"
@@ -152,33 +153,73 @@ func TestLostReleaseIsFound(t *testing.T) {
 	}
 }
 
-// Inquiries about long-lived claims, such as those of an unresponsive participant, back off. A
-// new leader does not reset the backoff.
-func TestNewLeaderKeepsInquiryBackoff(t *testing.T) {
-	const claims = 200
+// inquiries lets the given time pass, and counts the inquiries about each transaction.
+func (d *steady) inquiries(ms int) map[txnid.ID]int {
+	d.t.Helper()
+	d.keep, d.messages = true, nil
+	d.pass(ms)
+	counts := map[txnid.ID]int{}
+	for i := range d.messages {
+		if m := &d.messages[i]; m.Kind == MessageInquire {
+			counts[m.ID]++
+		}
+	}
+	return counts
+}
+
+// withClaims returns a leader at which the given number of another shard's transactions hold locks.
+func withClaims(t *testing.T, claims int) *steady {
+	t.Helper()
 	d := newSteady(t, 2)
 	for n := range claims {
 		d.ask(d.id(n, 1, 2), fmt.Sprint("s/", n))
 	}
-	minute := func() int {
-		clear(d.said)
-		for range 60 {
+	return d
+}
+
+// The wait for an inquiry does not depend on the age of the claim. With many claims, such as those of an unresponsive
+// participant, the inquiries keep to a low rate.
+func TestInquiriesGoRoundAllClaims(t *testing.T) {
+	for _, c := range []struct{ claims, roundSeconds int }{{1, 20}, {80, 20}, {200, 50}, {6_000, 640}} {
+		d := withClaims(t, c.claims)
+		for range 3_600 {
 			d.nowUs += 1_000_000
-			d.hear(Message{Kind: MessageRelease, ID: d.id(1<<30, 1, 2)}) // any message keeps shard 1 counted as reachable
+			d.step(&Tick{})
 		}
-		return d.said[MessageInquire]
+		clear(d.said)
+		if n := len(d.inquiries(1000 * (c.roundSeconds + 1))); n != c.claims {
+			t.Errorf("the leader has asked about %d of %d claims in %d s", n, c.claims, c.roundSeconds)
+		}
+		if n := d.said[MessageInquire]; n > 2*c.claims {
+			t.Errorf("%d inquiries about %d claims in one round", n, c.claims)
+		}
 	}
-	if first := minute(); first < 2*claims {
-		t.Errorf("%d inquiries about %d new claims", first, claims)
-	}
-	for range 20 {
-		minute()
-	}
+}
+
+// Neither a change of leader nor a long round postpones the first inquiry about a claim.
+func TestFirstInquiryDoesNotWaitForARound(t *testing.T) {
+	const claims, perSecond = 2_000, 400
+	d := withClaims(t, claims)
+	d.nowUs += 3_600_000_000
 	for range 3 {
 		d.lead()
-		if n := minute(); n > claims/2 {
-			t.Errorf("%d inquiries of a new leader about %d old claims", n, claims)
+		asked := map[txnid.ID]int{}
+		for range 5 + claims/perSecond + 1 {
+			counts := d.inquiries(1_000)
+			if len(counts) > perSecond {
+				t.Fatalf("a new leader sent %d inquiries in a second", len(counts))
+			}
+			maps.Copy(asked, counts)
 		}
+		if len(asked) != claims {
+			t.Errorf("a new leader has asked about %d of %d claims", len(asked), claims)
+		}
+	}
+	d.pass(20_000)
+	recent := d.id(claims, 1, 2)
+	d.ask(recent, "s/recent")
+	if n := d.inquiries(6_000)[recent]; n != 1 {
+		t.Errorf("%d inquiries about a new claim after 6 s, want 1", n)
 	}
 }
 

@@ -28,6 +28,18 @@ func TestRealLimits(t *testing.T) {
 	}
 }
 
+// These seeds reach situations that a batch rarely does.
+func TestRareSituations(t *testing.T) {
+	for name, seed := range map[string]uint64{
+		"the release of an old claim is lost": 612000550,
+		"all clocks are set back under load":  613000072,
+	} {
+		if r := swarm(seed, nil); r.Failure != "" {
+			t.Errorf("%s: %s", name, r.Failure)
+		}
+	}
+}
+
 // This compares a healthy hour with one that has an unresponsive service, an unreachable
 // shard and a clock ten minutes fast. Transactions that use none of these must be unaffected.
 func TestHourOfFaultsSparesUnrelatedTransactions(t *testing.T) {
