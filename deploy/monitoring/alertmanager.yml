@@ -19,7 +19,7 @@ inhibit_rules:
     target_matchers: ['alertname = "AssentOutcomeNotDelivered"']
     equal: [job, cluster, service]
   - source_matchers: ['alertname =~ "AssentServiceSilent|AssentServiceRefusing"']
-    target_matchers: ['alertname =~ "AssentMessageFailing|AssentCheckFailing|AssentSweepFailing|AssentInstanceFailing|AssentPreparesFailing|AssentRateLimited"']
+    target_matchers: ['alertname =~ "AssentMessageFailing|AssentCheckFailing|AssentSweepFailing|AssentInstanceFailing|AssentPreparesFailing|AssentCallsConflicting|AssentRateLimited"']
     equal: [job, cluster, service]
   - source_matchers: ['alertname = "AssentClusterHeld"']
     target_matchers: ['alertname =~ "AssentOutcomeNotDelivered|AssentKeyQueueLong"']

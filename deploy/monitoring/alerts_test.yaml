@@ -57,6 +57,36 @@ tests:
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentpreparesfailing
       - {alertname: AssentPreparesFailing, eval_time: 3m, exp_alerts: []}
 
+  - name: conflicts stall a service; at b that ends within a minute
+    interval: 1m
+    input_series:
+      - {series: 'assent_service_calls_conflicting{cluster="a", instance="a1", service="bank"}', values: 1x2 0}
+      - {series: 'assent_service_calls_conflicting{cluster="b", instance="b1", service="bank"}', values: 0 1 1 0}
+    alert_rule_test:
+      - alertname: AssentCallsConflicting
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: calls_conflicting, severity: warning, service: bank}
+            exp_annotations:
+              summary: "Most transactions at bank end in conflicts"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcallsconflicting
+      - {alertname: AssentCallsConflicting, eval_time: 3m, exp_alerts: []}
+
+  - name: one node has seen an overtaken write
+    interval: 1m
+    input_series:
+      - {series: 'assent_service_write_overtaken{cluster="a", instance="a1", service="bank"}', values: 0 1}
+      - {series: 'assent_service_write_overtaken{cluster="a", instance="a2", service="bank"}', values: 0 0}
+    alert_rule_test:
+      - {alertname: AssentWriteOvertaken, eval_time: 0m, exp_alerts: []}
+      - alertname: AssentWriteOvertaken
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: write_overtaken, severity: info, service: bank}
+            exp_annotations:
+              summary: "A transaction may have missed its own deferred write at bank"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentwriteovertaken
+
   - name: validations keep being skipped
     interval: 1m
     input_series:

@@ -30,6 +30,8 @@ type RecentCalls struct {
 	IntermittentUs                  int64
 
 	UnsentValidations, FailedValidations int32
+
+	Conflicts Conflicts
 }
 
 // recentCalls is what a leader remembers about its calls to a service, for findings. It affects no call or decision.
@@ -48,6 +50,13 @@ type recentCalls struct {
 	prepareError    string // of the latest failed prepare
 	prepareCause    failure.Cause
 	prepareFailedUs int64
+
+	conflictSeconds, verdictSeconds recentSeconds
+	conflictError                   string // of the latest conflict
+	conflictUs                      int64
+
+	overtaken     OvertakenWrite // the latest
+	overtakenAtUs int64
 }
 
 func (c *recentCalls) slot(nowUs int64) *RecentCalls {
@@ -74,8 +83,12 @@ func (s *Shard) RecentCalls(service string, nowUs int64) (all RecentCalls) {
 			all.HandledPrepares += slot.HandledPrepares
 			all.UnsentValidations += slot.UnsentValidations
 			all.FailedValidations += slot.FailedValidations
+			all.Conflicts.Branches += slot.Conflicts.Branches
+			all.Conflicts.Verdicts += slot.Conflicts.Verdicts
 		}
 	}
+	all.Conflicts.ConflictSeconds = p.recent.conflictSeconds.before(nowUs)
+	all.Conflicts.VerdictSeconds = p.recent.verdictSeconds.before(nowUs)
 	if nowUs-p.recent.lastSilenceUs < recentUs {
 		all.IntermittentUs = p.recent.intermittentUs
 	}
@@ -171,6 +184,9 @@ func (s *Shard) countCall(c *recentCalls, ev *CallDone, missedTimeout bool) {
 		c.noteContact(now, ev.Contact)
 	} else if ev.Contact == ContactResponse {
 		c.noteResponse(now)
+	}
+	if awaited {
+		c.countConflict(now, b, ev)
 	}
 	switch {
 	case ev.Phase != PhasePrepare:

@@ -1,6 +1,7 @@
 package driver
 
 import (
+	"strings"
 	"time"
 
 	"github.com/assent-tx/assent/internal/core/shard"
@@ -31,12 +32,18 @@ func (d *Driver) addHealth(u *wire.ShardServiceStatus, sh *shard.Shard, at uint3
 		QueuedMessages: h.QueuedMessages, OutboxPercent: h.OutboxPercent, LastCause: h.LastCause, MessageCause: h.MessageCause,
 		FailingChecks: h.FailingChecks, ChecksFailingSince: unixMs(h.ChecksFailingMs), Heard: unixMs(h.HeardMs),
 	}
-	recent := sh.RecentCalls(service, d.now().MonoUs)
+	nowUs := d.now().MonoUs
+	recent := sh.RecentCalls(service, nowUs)
 	u.Health.Recent = wire.RecentCalls{
 		Calls: int(recent.Calls), RateLimited: int(recent.RateLimited),
 		FailedPrepares: int(recent.FailedPrepares), HandledPrepares: int(recent.HandledPrepares),
 		UnsentValidations: int(recent.UnsentValidations), FailedValidations: int(recent.FailedValidations),
 		Intermittent: time.Duration(recent.IntermittentUs) * time.Microsecond,
+		Conflicts:    conflictsOf(&recent.Conflicts, &h),
+	}
+	if w, found := sh.OvertakenWrite(service, nowUs); found {
+		_, key, _ := strings.Cut(w.Key, "/")
+		u.Health.Recent.Overtaken = wire.OvertakenWrite{Transaction: w.ID.String(), Key: key, Decided: unixMs(w.DecidedMs)}
 	}
 	if h.PrepareCause == failure.VoteOverdue {
 		h.PrepareError = wire.VoteOverdue
@@ -47,6 +54,16 @@ func (d *Driver) addHealth(u *wire.ShardServiceStatus, sh *shard.Shard, at uint3
 	}
 	u.Health.Outbox, _ = sh.State().OutboxSize(service)
 	u.Health.Cleanup = d.runners[at].heldCleanup(service)
+}
+
+func conflictsOf(c *shard.Conflicts, h *shard.Health) wire.Conflicts {
+	conflicts := wire.Conflicts{
+		Branches: int(c.Branches), Verdicts: int(c.Verdicts), ConflictSeconds: c.ConflictSeconds, VerdictSeconds: c.VerdictSeconds,
+	}
+	if c.ConflictSeconds != 0 {
+		conflicts.Error, conflicts.Latest = h.ConflictError, unixMs(h.ConflictMs)
+	}
+	return conflicts
 }
 
 // causeOf returns the cause that the API reports for a service. A refusal that is retried has only the service's own text.

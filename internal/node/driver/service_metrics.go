@@ -26,6 +26,10 @@ var (
 		"cause is refusing if our signature or credential is rejected, and silent for any other failure.", "cause")
 	descPreparesFailing = serviceDesc("prepares_failing",
 		"1 if the prepares of ten or more transactions have failed in the last minute, and none got a vote or met a lock conflict; else 0.")
+	descCallsConflicting = serviceDesc("calls_conflicting",
+		"1 if most branches of the last minute have met a conflict, and for ten seconds of it no transaction has won one; else 0.")
+	descWriteOvertaken = serviceDesc("write_overtaken",
+		"1 if a transaction of the last hour has committed after an immediate operation on a key with a deferred write; else 0.")
 	descUnsentValidations = serviceDesc("unsent_validations",
 		"Validations that were skipped in the last minute, because they had waited too long for a turn or a call slot.")
 	descRateLimited = serviceDesc("rate_limited_ratio", "Share of the last minute's calls that got a 429; 0 if fewer than ten did.")
@@ -97,6 +101,8 @@ func (serviceCollector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- descCleanupAge
 	ch <- descCleanupRecords
 	ch <- descPreparesFailing
+	ch <- descCallsConflicting
+	ch <- descWriteOvertaken
 	ch <- descRateLimited
 	ch <- descUnsentValidations
 }
@@ -135,7 +141,9 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 		starved[service] = 1
 	}
 	healthy := func(s wire.Service) bool {
-		if recent := &s.Health.Recent; s.Health.Cleanup.Lag > 0 || recent.PreparesFailing() || recent.RateLimitedShare() > 0 {
+		recent := &s.Health.Recent
+		if s.Health.Cleanup.Lag > 0 || recent.PreparesFailing() || recent.RateLimitedShare() > 0 ||
+			recent.Conflicts.Stalling() || recent.Overtaken.Transaction != "" {
 			return false
 		}
 		return s.Health.Failures+s.Health.InDoubt+s.Health.Outbox+s.Health.FailingChecks+swept.Counts[s.Name]+disabled[s.Name] == 0 &&
@@ -180,23 +188,13 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 		gauge(descInstanceAge, secondsSince(n.instanceFailingSince(s.Name)))
 		gauge(descCleanupAge, h.Cleanup.Lag.Seconds())
 		gauge(descCleanupRecords, float64(h.Cleanup.Records))
-		preparesFailing := 0.0
-		if h.Recent.PreparesFailing() {
-			preparesFailing = 1
-		}
-		gauge(descPreparesFailing, preparesFailing)
+		gauge(descPreparesFailing, oneIf(h.Recent.PreparesFailing()))
+		gauge(descCallsConflicting, oneIf(h.Recent.Conflicts.Stalling()))
+		gauge(descWriteOvertaken, oneIf(h.Recent.Overtaken.Transaction != ""))
 		gauge(descRateLimited, h.Recent.RateLimitedShare())
 		gauge(descUnsentValidations, float64(h.Recent.UnsentValidations))
-		pending := 0.0
-		if s.OperationsPending {
-			pending = 1
-		}
-		gauge(descPending, pending)
-		unconfirmed := 0.0
-		if s.BrokerUnconfirmed {
-			unconfirmed = 1
-		}
-		gauge(descBroker, unconfirmed)
+		gauge(descPending, oneIf(s.OperationsPending))
+		gauge(descBroker, oneIf(s.BrokerUnconfirmed))
 		gauge(descOrphans, float64(swept.Counts[s.Name]))
 		gauge(descDisabled, float64(disabled[s.Name]))
 		gauge(descUnsafe, float64(unsafe[s.Name]))
@@ -289,6 +287,13 @@ func worstServices(all []*serviceGauges) (shown []*serviceGauges) {
 		}
 	}
 	return shown[:min(len(shown), maxShownServices)]
+}
+
+func oneIf(condition bool) float64 {
+	if condition {
+		return 1
+	}
+	return 0
 }
 
 func secondsSince(t time.Time) float64 {

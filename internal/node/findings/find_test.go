@@ -229,6 +229,22 @@ var cases = []struct {
 		w.silent(time.Hour)
 		w.a.Health.InDoubt, w.a.OpenTransactions, w.a.Health.Recent.FailedPrepares = 0, 0, 10
 	}},
+	{"conflicts that nobody wins", "warning calls_conflicting a", "parent's key", func(w *world) {
+		w.a.Health.Recent.Conflicts = wire.Conflicts{Branches: 10, ConflictSeconds: 1<<10 - 1}
+	}},
+	{"conflicts with a winner in each second", "", "", func(w *world) {
+		w.a.Health.Recent.Conflicts = wire.Conflicts{Branches: 900, Verdicts: 60, ConflictSeconds: 1<<60 - 1, VerdictSeconds: 1<<60 - 1}
+	}},
+	{"an outage covers the conflicts", "critical service_silent a", "", func(w *world) {
+		w.silent(time.Hour)
+		w.a.Health.Recent.Conflicts = wire.Conflicts{Branches: 10, ConflictSeconds: 1<<10 - 1}
+	}},
+	{"an overtaken write has its key quoted", "notice write_overtaken a", `the key "x\". \u202e<b>"`, func(w *world) {
+		w.a.Health.Recent.Overtaken = wire.OvertakenWrite{Transaction: "t", Key: "x\". \u202e<b>", Decided: ago(time.Minute)}
+	}},
+	{"an overtaken write without keys", "notice write_overtaken a", "t deferred a write to all of a.", func(w *world) {
+		w.a.Health.Recent.Overtaken = wire.OvertakenWrite{Transaction: "t", Decided: ago(time.Minute)}
+	}},
 	{"a validation gets no slot", "warning validations_skipped a", "max_in_flight", func(w *world) { w.a.Health.Recent.UnsentValidations = 1 }},
 	{"a validation gets no turn", "warning validations_skipped a", "put a --calls-per-second N", func(w *world) {
 		w.a.CallsPerSecond, w.a.Health.Recent.UnsentValidations = new(5.0), 1
@@ -608,6 +624,18 @@ func TestRedactedFindingsOmitServiceErrorText(t *testing.T) {
 	}
 	if n := strings.Count(fmt.Sprint(*s), "secret"); n != 12 {
 		t.Errorf("the shared snapshot has %d of its 12 quotations", n)
+	}
+}
+
+func TestRedactedFindingsOmitTheErrorOfAConflict(t *testing.T) {
+	w := calm()
+	w.a.Health.Recent.Conflicts = wire.Conflicts{Branches: 10, ConflictSeconds: 1<<10 - 1, Error: "secret"}
+	s := NewCache(w).Get()
+	if redacted := fmt.Sprint(*s.Redacted(func(string, string) string { return "" })); strings.Contains(redacted, "secret") {
+		t.Errorf("the copy: %s", redacted)
+	}
+	if got := s.Findings[0].LastError; got != "secret" {
+		t.Errorf("the shared snapshot's last error = %q", got)
 	}
 }
 

@@ -70,6 +70,7 @@ const (
 
 // serviceKinds are the kinds whose subject is a service.
 var serviceKinds = []Kind{
+	CallsConflicting, WriteOvertaken,
 	ServiceSilent, ServiceRefusing, Hazard, UndoStuck, NotDelivered, MessageFailing, OutboxFilling, BrokerUnconfirmed, CheckFailing,
 	CheckStarved, CleanupHeld, AgentDown, Orphan, CommitsLost, ServiceSplit, SweepFailing, CleanupFailing, InstanceFailing,
 	OperationsPending, OperationDisabled, OperationUnsafe, OperationExposed, RowDisturbed, HoldOverdue, HoldRowMissing, KeyQueue, NoKeys,

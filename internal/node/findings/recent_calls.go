@@ -16,6 +16,8 @@ func (s *Snapshot) recentCallFindings(v *wire.Service) []Finding {
 	case s.Cluster.Held:
 	case recent.PreparesFailing():
 		return []Finding{preparesFailing(v)}
+	case recent.Conflicts.Stalling():
+		return []Finding{callsConflicting(v)}
 	case recent.RateLimitedShare() > 0:
 		return []Finding{rateLimited(v)}
 	}
@@ -45,6 +47,31 @@ func preparesFailing(v *wire.Service) Finding {
 		})
 	}
 	return f
+}
+
+// callsConflicting returns the finding for a service at which transactions keep meeting conflicts that none of them wins.
+func callsConflicting(v *wire.Service) Finding {
+	conflicts, name := &v.Health.Recent.Conflicts, v.Name
+	return Finding{
+		Kind: CallsConflicting, Severity: Warning, Subject: name, LastError: conflicts.Error,
+		Cause: "Most transactions at " + name + " end in conflicts",
+		Affected: []Affected{{Text: fmt.Sprintf(
+			"In the last minute, it reported a conflict for %d transactions, and accepted or refused %d. Retries keep failing.",
+			conflicts.Branches, conflicts.Verdicts)}},
+		NotAffected: "No decision is lost.",
+		Outlook:     "This clears when most transactions succeed again, or a minute after the conflicts end.",
+		Remedies: []Remedy{
+			{
+				Case: "Transactions insert a row, and then update the parent that its foreign key refers to",
+				Advice: "Add the parent's key, in the mode exclusive, to the locks of the operation that inserts. " +
+					"On MySQL and MariaDB, the insert takes a shared lock on the parent's row.",
+				Command: "assent txn list --service " + name + " --state aborted",
+			},
+			{Case: "Other operations use the same rows", Advice: "Make them lock the same key, exclusively if they write."},
+			{Case: "Another session holds a lock in its database", Advice: "End that session's transaction."},
+			{Case: "The last error names a statement timeout or a limit", Advice: "Make the statement faster, or raise that limit."},
+		},
+	}
 }
 
 // rateLimited returns the finding for a service that responds to some calls with 429.

@@ -1,0 +1,102 @@
+//go:build integration
+
+package cluster_test
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/node/findings"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/metrictest"
+	"github.com/assent-tx/assent/internal/test/support/porttest"
+)
+
+// finds reports whether a node has a finding of a kind that contains a text.
+func (m *machine) finds(kind findings.Kind, text string) bool {
+	return slices.ContainsFunc(findings.NewCache(m).Get().Findings, func(f findings.Finding) bool {
+		return f.Kind == kind && strings.Contains(fmt.Sprint(f), text)
+	})
+}
+
+// gauge returns the highest value of a gauge among the nodes.
+func (w *world) gauge(name string) (highest float64) {
+	for _, m := range w.members {
+		highest = max(highest, metrictest.ValueOrZero(w.t, m.registry, name))
+	}
+	return highest
+}
+
+func TestEveryNodeReportsAnOvertakenWrite(t *testing.T) {
+	t.Parallel()
+	w := newCalmWorld(t, 1)
+	w.found("n1", "n2", "n3")
+	follower := w.other(w.leader(0))
+	w.serve(follower, "a")
+	id := driver.NewID().String()
+	must := func(request func(context.Context) (wire.Transaction, error)) {
+		t.Helper()
+		if tx, err := repeated(t, request); err != nil || tx.Abort != nil {
+			t.Fatalf("%+v, %v", tx, err)
+		}
+	}
+	must(func(ctx context.Context) (wire.Transaction, error) {
+		return follower.Begin(ctx, wire.BeginRequest{ID: id})
+	})
+	for i, now := range []bool{false, true} {
+		op := wire.Operation{Service: "a", Payload: []byte(`{"op":"append","key":"x","value":1}`), Locks: []wire.DeclaredLock{{Key: "x"}}}
+		step := wire.Step{Number: uint32(i + 1), Operations: []wire.StepOperation{{Operation: op, Now: now}}}
+		must(func(ctx context.Context) (wire.Transaction, error) { return follower.Enlist(ctx, id, step) })
+	}
+	must(func(ctx context.Context) (wire.Transaction, error) {
+		return follower.Commit(ctx, id, wire.WaitCompleted)
+	})
+	for _, m := range w.members {
+		w.await(m.name+" has the finding", func() bool { return m.finds(findings.WriteOvertaken, id) })
+	}
+	if got := w.gauge("assent_service_write_overtaken"); got != 1 {
+		t.Errorf("the gauge = %v, want 1", got)
+	}
+}
+
+// This test takes ten seconds, because a shorter series of conflicts is only a burst.
+func TestEveryNodeReportsConflictsUntilTransactionsSucceed(t *testing.T) {
+	t.Parallel()
+	w := newCalmWorld(t, 3)
+	w.found("n1", "n2", "n3")
+	var corrected atomic.Bool
+	service := porttest.NewServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case r.URL.Path != "/prepare":
+		case corrected.Load():
+			fmt.Fprint(w, `{"vote":"yes"}`)
+		default:
+			fmt.Fprint(w, `{"vote":"no","retryable":true,"reason":"lock wait timeout"}`)
+		}
+	}))
+	t.Cleanup(service.Close)
+	at := w.members[0]
+	spec := wire.ServiceSpec{Name: "a", PrepareURL: service.URL + "/prepare", CommitURL: service.URL + "/commit", RollbackURL: service.URL + "/rollback"}
+	w.await("the service is registered", func() bool { _, err := at.PutService(t.Context(), spec); return err == nil })
+	submit := func() { // a request that fails, as during a transfer of leadership, only delays the finding
+		op := wire.Operation{Service: "a", Payload: []byte(`1`), Locks: []wire.DeclaredLock{{Key: "x"}}}
+		_, _ = at.Submit(t.Context(), wire.Submission{ID: driver.NewID().String(), Operations: []wire.Operation{op}})
+	}
+	w.await("the gauge is 1", func() bool { submit(); return w.gauge("assent_service_calls_conflicting") == 1 })
+	for _, m := range w.members {
+		w.await(m.name+" has the finding", func() bool { submit(); return m.finds(findings.CallsConflicting, "lock wait timeout") })
+	}
+	corrected.Store(true)
+	w.await("the finding has cleared", func() bool {
+		for range 10 {
+			submit()
+		}
+		return !at.finds(findings.CallsConflicting, "") && w.gauge("assent_service_calls_conflicting") == 0
+	})
+}
