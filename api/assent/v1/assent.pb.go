@@ -39,10 +39,12 @@ type When int32
 const (
 	// In the prepare phase.
 	When_WHEN_UNSPECIFIED When = 0
-	// In the prepare phase.
+	// In the prepare phase, after all immediate operations, even those of later steps. So write with
+	// now if anything later in the transaction, including a service that you call, may use the data.
+	// Defer only the final writes, in one step.
 	When_WHEN_PREPARE When = 1
 	// Immediately, with its result in the response. Requires the service's execute endpoint, or an
-	// action with an undo.
+	// action with an undo. It does not see the transaction's deferred writes.
 	When_WHEN_NOW When = 2
 	// After the transaction has committed. Only for actions.
 	When_WHEN_AFTER_COMMIT When = 3
