@@ -27,7 +27,7 @@ func (s *Snapshot) writeOvertaken(v *wire.Service) []Finding {
 		Remedies: []Remedy{
 			{
 				Case:    "The later operation must see or follow the write",
-				Advice:  `Send the write with "when":"now", and defer only the final writes. Check the data that the program has written so far.`,
+				Advice:  `Send the write with "when":"now", and defer only the final writes. Check the data that the program has written.`,
 				Command: "assent txn get " + w.Transaction, Action: ShowTransaction, Target: w.Transaction,
 			},
 			{Case: "The two use different data, or their order does not matter", Advice: "Ignore this notice, or give them different keys."},
