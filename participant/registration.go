@@ -77,7 +77,7 @@ type Declaration struct {
 // operations that reserve, and that give the same state in any order; see docs/guides/reservations.md.
 type LockTemplate struct {
 	Key  string `json:"key"`            // such as "account/{account}"; a list parameter gives one key per element
-	Mode string `json:"mode,omitempty"` // "exclusive" (default), "shared" or "commute"
+	Mode string `json:"mode,omitempty"` // "exclusive" (default), "shared", "update" or "commute"
 }
 
 // Endpoints are the URLs the coordinator calls.

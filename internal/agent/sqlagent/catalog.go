@@ -321,7 +321,7 @@ func (c *Catalog) Resolve(ctx context.Context, transaction string, payload []byt
 	case err != nil:
 		return nil, err
 	case in.reserves(): // Reservations.Prepare has handled every branch in which the operation may run
-		return nil, refuseMixed(name)
+		return nil, in.refuseMixed()
 	default:
 		in.args.identify(c.quotedService, transaction, index)
 		return in.args.bind(in.statements), nil
@@ -384,7 +384,7 @@ func (c *Catalog) isUnchanged(ctx context.Context, name string) bool {
 }
 
 // modeNames has the names of the lock modes, except for the default mode, exclusive.
-var modeNames = map[wire.LockMode]string{wire.Shared: "shared", wire.Commute: "commute"}
+var modeNames = map[wire.LockMode]string{wire.Shared: "shared", wire.Update: "update", wire.Commute: "commute"}
 
 // Declare adds the operations of the latest file to a registration.
 func (c *Catalog) Declare(r participant.Registration) participant.Registration {

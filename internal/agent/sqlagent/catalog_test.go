@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -124,6 +125,14 @@ func TestUnknownTagInAHandWrittenOperationIsOnlyLogged(t *testing.T) {
 	c.expect(`{"op":"a"}`, "SECOND")
 	if !strings.Contains(logged.String(), "line 2: YAML reads a word that begins with ! as a tag") {
 		t.Errorf("the log has no warning about the tag:\n%s", &logged)
+	}
+}
+
+func TestLockModesAreRegistered(t *testing.T) {
+	c := newTestCatalog(t, `operations: {a: {locks: [w, {key: x, mode: shared}, {key: y, mode: update}], statements: [{sql: SELECT 1}]}}`, false)
+	want := []participant.LockTemplate{{Key: "w"}, {Key: "x", Mode: "shared"}, {Key: "y", Mode: "update"}}
+	if got := c.Declare(participant.Registration{}).Operations["a"].Locks; !slices.Equal(got, want) {
+		t.Errorf("locks = %v, want %v", got, want)
 	}
 }
 

@@ -36,6 +36,12 @@ func (p *parser) warnAboutMistakes(t *template, name string, line int, given giv
 			p.warn(line, "nothing uses the parameter %s of operation %s: add it to the args of a statement, or remove it", param.name, name)
 		}
 	}
+	// The mode's name suggests that it suits an UPDATE statement.
+	hasUpdateLock := slices.ContainsFunc(t.Locks, func(l wire.DeclaredLock) bool { return l.Mode == wire.Update })
+	if reads && hasUpdateLock && slices.ContainsFunc(t.allStatements, p.writes) {
+		p.warnOfLoss(line, "operation %s writes under the mode update, which does not wait for the key's readers: "+
+			"use exclusive, and keep update for the read before a write", name)
+	}
 	if !t.reserves() {
 		return
 	}
@@ -73,10 +79,13 @@ func (d Dialect) callsRoutine(s templateStatement) bool {
 	return match != nil && !builtIn.Match(match[1])
 }
 
-// onlyReads reports whether the operation is meant to read, because all of its keys are shared.
+// onlyReads reports whether the operation is meant to read, because all of its keys are locked for reading.
 func (t *template) onlyReads() bool {
-	return len(t.Locks) > 0 && !slices.ContainsFunc(t.Locks, func(l wire.DeclaredLock) bool { return l.Mode != wire.Shared })
+	return len(t.Locks) > 0 && !slices.ContainsFunc(t.Locks, func(l wire.DeclaredLock) bool { return !isForReading(l) })
 }
+
+// isForReading reports whether other transactions may be reading the key while the lock is held.
+func isForReading(l wire.DeclaredLock) bool { return l.Mode == wire.Shared || l.Mode == wire.Update }
 
 // uses reports whether a statement or a lock names a parameter.
 func (t *template) uses(param string) bool {

@@ -33,6 +33,11 @@ func TestForgottenPartsAreWarnedAbout(t *testing.T) {
 		{`reserve: [{sql: SELECT * FROM "My bank"."Hold" (1)}]`, "the function in reserve", true},
 		{`reserve: [{sql: SELECT count(*) FROM t}, {sql: SELECT EXISTS (SELECT 1 FROM t)}, {sql: SELECT 'hold(1)'}]`, "", false},
 		{`locks: [{key: k, mode: shared}], reserve: [{sql: SELECT balance(1)}]`, "", false},
+		{`locks: [{key: k, mode: update}], reserve: [{sql: SELECT balance(1)}]`, "", false},
+		{`locks: [{key: k, mode: update}], statements: [{sql: SELECT n FROM t FOR UPDATE NOWAIT}]`, "", false},
+		{`locks: [{key: k, mode: update}], statements: [{sql: UPDATE t SET n = 1}]`, "writes under the mode update", true},
+		{`locks: [{key: k, mode: update}], confirm: [{sql: UPDATE t SET n = 1}]`, "writes under the mode update", true},
+		{`locks: [{key: k, mode: update}, t], statements: [{sql: UPDATE t SET n = 1}]`, "", false},
 		{`reserve: [{sql: SELECT sum(n) FROM t}, {sql: SELECT pg_advisory_xact_lock(1)}]`, "", false},
 	} {
 		file, warnings, err := parseFile([]byte("operations: {a: {"+c.operation+"}, b: {statements: [{sql: SELECT 1}]}}"), PostgreSQL)

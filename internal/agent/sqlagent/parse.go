@@ -247,10 +247,12 @@ func (p *parser) lock(node *yaml.Node) (lock wire.DeclaredLock, err error) {
 		lock.Mode = wire.Exclusive
 	case "shared":
 		lock.Mode = wire.Shared
+	case "update":
+		lock.Mode = wire.Update
 	case "commute":
 		lock.Mode = wire.Commute
 	default:
-		err = fmt.Errorf("line %d: the mode of a lock must be exclusive, shared or commute", node.Line)
+		err = fmt.Errorf("line %d: the mode of a lock must be exclusive, shared, update or commute", node.Line)
 	}
 	return lock, err
 }

@@ -144,15 +144,20 @@ func (c *Catalog) plan(ctx context.Context, transaction string, payloads []json.
 		}
 	}
 	if len(p) > 0 && len(p) < len(payloads) {
-		return nil, refuseMixed(p[0].definition.Name)
+		return nil, p[0].refuseMixed()
 	}
 	return p, nil
 }
 
-func refuseMixed(name string) error {
-	return No(ClassPayload,
-		`%s reserves, so it cannot run before the commit ("when":"now"), or beside an operation with statements at this service: `+
-			"use separate transactions, or make the other operations reserve too", name)
+// refuseMixed returns the no vote for an operation that reserves, in a branch that needs an open database transaction.
+func (t *template) refuseMixed() error {
+	const limit = `so it cannot run before the commit ("when":"now"), or beside an operation with statements at this service`
+	if t.isDerived() && t.onlyReads() {
+		return No(ClassPayload, `%s is a declared read, %s: replace it with what the agent's --check prints for it, and write "statements" `+
+			`instead of "reserve"; the transaction's other operations at this service then need statements too, `+
+			"and the database must allow prepared transactions", t.definition.Name, limit)
+	}
+	return No(ClassPayload, "%s reserves, %s: use separate transactions, or make the other operations reserve too", t.definition.Name, limit)
 }
 
 // record returns what the branch's row must keep for its confirm or cancel.
@@ -230,10 +235,10 @@ func (p plan) keys() (keys []string) {
 func compareKeys(a, b string) int { return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b)) }
 
 // keys returns the operation's keys that contain one of the given parameters. If no key contains any of the parameters,
-// it returns all keys. Keys with shared locks are always left out.
+// it returns all keys. Keys that are locked for reading are always left out.
 func (in invocation) keys(params []string) (keys []string) {
 	for _, lock := range in.Locks {
-		if lock.Mode == wire.Shared ||
+		if isForReading(lock) ||
 			len(params) > 0 && !slices.ContainsFunc(params, func(name string) bool { return strings.Contains(lock.Key, "{"+name+"}") }) {
 			continue
 		}

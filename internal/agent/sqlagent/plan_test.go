@@ -40,10 +40,11 @@ func TestRecordWithoutLocksGetsThoseOfItsKeys(t *testing.T) {
 }
 
 func TestOperationsAreRehearsedInOrderOnlyIfTheyShareAnExclusiveKey(t *testing.T) {
-	const commute = "{key: a/1, mode: commute}"
+	const commute, update = "{key: a/1, mode: commute}", "{key: a/1, mode: update}"
 	for locks, want := range map[[2]string]bool{
 		{"a/1", "a/1"}: true, {"a", "a/1"}: true, {"", "a/1"}: true, {commute, "a/1"}: true, {commute, "a"}: true,
 		{"a/1", "a/10"}: false, {commute, commute}: false, {commute, "{key: a, mode: shared}"}: true,
+		{update, update}: true, {update, "a/1"}: true, {update, "a/2"}: false,
 	} {
 		a, b := invoker(t, "integer", locks[0])("1"), invoker(t, "integer", locks[1])("1")
 		for _, p := range []plan{{a, b}, {b, a}} {

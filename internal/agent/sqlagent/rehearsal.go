@@ -159,11 +159,11 @@ func (p plan) dependsOnOwnConfirm() bool {
 	if len(p) < 2 {
 		return false
 	}
-	earlier := map[wire.LockMode]*keyTree{wire.Exclusive: {}, wire.Shared: {}, wire.Commute: {}}
+	earlier := map[wire.LockMode]*keyTree{wire.Exclusive: {}, wire.Shared: {}, wire.Update: {}, wire.Commute: {}}
 	for _, in := range p {
 		for _, lock := range in.locks {
 			for mode, keys := range earlier {
-				exclusive := mode != lock.Mode || mode == wire.Exclusive
+				exclusive := mode != lock.Mode || mode == wire.Exclusive || mode == wire.Update
 				if exclusive && keys.overlaps(lock.Key) {
 					return true
 				}

@@ -13,7 +13,19 @@ from pydantic import BaseModel
 from sqlalchemy import create_engine, text
 from support import eventually, query, registered, wsgi_server
 
-from assent_tx import Aborted, Client, Lock, Operation, Participant, Refusal, Rejected, UsageError, current_call, new_id
+from assent_tx import (
+    Aborted,
+    Client,
+    Lock,
+    Operation,
+    Participant,
+    Refusal,
+    Rejected,
+    UsageError,
+    current_call,
+    new_id,
+    update,
+)
 from assent_tx._errors import wire_refusal
 from assent_tx.sqlalchemy import SQLAlchemy
 
@@ -34,7 +46,7 @@ def instance(name, engine, endpoints, **options):
     with wsgi_server() as server:
         service = Participant(name, SQLAlchemy(engine), url=server.url, endpoints=endpoints, **options)
 
-        @service.operation(locks=["notes/{text}"])
+        @service.operation(locks=["notes/{text}", update("total")])
         def write(db, payload: "Write"):
             insert(db, payload.text)
             return {"price": payload.price, "transaction": current_call().transaction}
@@ -83,12 +95,14 @@ def plain(engine, endpoints):
         yield client
 
 
-def test_declared_operations(plain, notes):
+def test_declared_operations(plain, notes, endpoints):
     price = Decimal("0.1000000000000000000001")
     write = Operation("notes", {"op": "write", "text": "a", "price": price})
     done = plain.submit([write], wait="completed", timeout=120)
     assert done.branches[0].results == [{"price": price, "transaction": done.id}]
     assert notes() == ["a"]
+    keys = httpx2.get(f"{endpoints[0]}/v1/transactions/{done.id}").json()["keys"]
+    assert {"service": "notes", "key": "total", "mode": "update"} in keys
     with pytest.raises(Rejected, match="INVALID_PARAMETER"):
         plain.submit([Operation("notes", {"op": "write"})])
     with pytest.raises(Aborted, match="invalid payload: price") as aborted:

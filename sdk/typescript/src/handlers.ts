@@ -1,6 +1,6 @@
 import { Refusal, UsageError } from "./errors.js";
 import { type AsJson, isObject } from "./json.js";
-import { encodeLocks } from "./transaction.js";
+import { encodeLocks, type LockMode } from "./transaction.js";
 
 /** A validator that follows Standard Schema, such as one from Zod, Valibot or ArkType. */
 export interface Schema<Output> {
@@ -38,7 +38,7 @@ export interface Declaration {
   /** The members of the payload that the locks use. */
   params?: Record<string, ScalarType | `${ScalarType}[]`>;
   /** Templates such as `"accounts/{account}"`. */
-  locks?: readonly (string | { key: string; mode?: "exclusive" | "shared" })[];
+  locks?: readonly (string | { key: string; mode?: LockMode })[];
 }
 
 /**

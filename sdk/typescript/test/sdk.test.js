@@ -656,7 +656,7 @@ test("the fetch handler serves declared operations, whose locks the coordinator 
   const service = participant("fetched", fromPg(bank.pool), { url, unsigned: true, coordinator: { endpoints: coordinator.url } })
     .operation("echo", z.object({ n: z.bigint() }), (_db, { n }, call) => [n, call.transaction], {
       params: { n: "integer" },
-      locks: ["n/{n}"],
+      locks: ["n/{n}", { key: "total", mode: "update" }],
     })
     .operation("other", z.any(), assert.fail);
   services.push(service);
@@ -676,6 +676,7 @@ test("the fetch handler serves declared operations, whose locks the coordinator 
   const t = await assent.submit([{ service: "fetched", payload: { op: "echo", n } }], { id, wait: "completed" });
   assert.deepEqual(t.branches[0].results, [[n, id]]);
   assert.ok(t.keys.some(({ key }) => key === `n/${n}`));
+  assert.equal(t.keys.find(({ key }) => key === "total").mode, "update");
 });
 
 test("an instance deregisters when it is closed", async () => {

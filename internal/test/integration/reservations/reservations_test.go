@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"maps"
 	"net/http"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -83,6 +84,7 @@ func TestReservationSuiteBehindPgBouncer(t *testing.T) {
 	s := postgresServer(t, true)
 	s.run(t, postgresCases)
 	t.Run("beside statements", func(t *testing.T) { besideStatements(t, s(t)) })
+	t.Run("a read says how to run it now", func(t *testing.T) { readSaysHowToRunItNow(t, s(t)) })
 	t.Run("the expiry restores settings", func(t *testing.T) { expiryRestoresSettings(t, s(t)) })
 }
 
@@ -98,11 +100,13 @@ func TestReservationSuiteOnMySQL(t *testing.T) {
 		more["sequence values stay in their branch"] = sequenceValuesStayInTheirBranch
 	}
 	s.run(t, more)
-	t.Run("beside statements", func(t *testing.T) {
-		d := s(t)
-		d.dsn = strings.Replace(d.dsn, "app", "root", 1) // XA needs more privileges
-		besideStatements(t, d)
-	})
+	for name, run := range (cases{"beside statements": besideStatements, "a read says how to run it now": readSaysHowToRunItNow}) {
+		t.Run(name, func(t *testing.T) {
+			d := s(t)
+			d.dsn = strings.Replace(d.dsn, "app", "root", 1) // XA needs more privileges
+			run(t, d)
+		})
+	}
 }
 
 func conformance(t *testing.T, d *database) {
@@ -384,6 +388,36 @@ func besideStatements(t *testing.T, d *database) {
 	in.commit(reserved)
 	d.expectAccount(1, 99, 0)
 	d.expectAccount(2, 0, 0)
+}
+
+// The test follows the advice of the refusal literally.
+func readSaysHowToRunItNow(t *testing.T, d *database) {
+	const file = declaredBank + "  balance: {read: account.balance, by: id}\n"
+	execute := func(in *instance, payload string) (*participant.Call, participant.Execution) {
+		c := prepare(payload)
+		c.Phase = participant.PhaseExecute
+		x, err := retried(t, c, in.Resource.(interface {
+			Execute(context.Context, *participant.Call) (participant.Execution, error)
+		}).Execute)
+		testkit.NoError(t, err)
+		return c, x
+	}
+	in := d.start(file)
+	_, x := execute(in, `{"op":"balance","id":1}`)
+	advice := regexp.MustCompile(`balance is a declared read, .* --check prints for it, and write "(\w+)" instead of "(\w+)"`).
+		FindStringSubmatch(x.Reason + x.Message)
+	if x.Executed || advice == nil {
+		t.Fatalf("execute = %+v, want a refusal with advice", x)
+	}
+	in.stop()
+
+	others, read, _ := strings.Cut(d.check(file).Derived, "  balance:\n")
+	in = d.start(others + "  balance:\n" + strings.Replace(read, advice[2]+":", advice[1]+":", 1))
+	c, x := execute(in, `{"op":"balance","id":1}`)
+	if got := fmt.Sprintf("%s", x.Results); !x.Executed || !strings.Contains(got, `"balance":100`) {
+		t.Errorf("execute = %+v with the results %s, want the balance", x, got)
+	}
+	in.rollBack(c)
 }
 
 func settingsStayInTheirBranch(_ *testing.T, d *database) {

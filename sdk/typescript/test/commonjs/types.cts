@@ -15,6 +15,7 @@ void new Assent({ own: database }).join({}, { locks: ["visits"] }, async (db, tx
 });
 
 const service = participant("visits", database, { url: "" })
+  .operation("read", z.any(), () => {}, { locks: [{ key: "visits", mode: "update" }] })
   .action("rows", z.any(), (db) => db.delete(visits).returning(), {
     undo: (_db, _payload, rows) => true satisfies Same<typeof rows, { id: number | bigint; at: string | null }[]>,
   })

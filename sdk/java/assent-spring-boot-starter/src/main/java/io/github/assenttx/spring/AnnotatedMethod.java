@@ -132,9 +132,9 @@ record AnnotatedMethod(String bean, Method method, Annotation annotation, boolea
   void addTo(Participant.Builder builder, BeanFactory beans) {
     if (annotation instanceof AssentOperation operation) {
       String name = operation.value().isEmpty() ? method.getName() : operation.value();
-      builder.operationWithResult(name, payloadType(), handler(beans)::call, locks(operation.locks(), operation.sharedLocks()));
+      builder.operationWithResult(name, payloadType(), handler(beans)::call, locks(operation));
     } else if (annotation instanceof AssentAction action) {
-      Lock[] locks = locks(action.locks(), new String[0]);
+      Lock[] locks = Stream.of(action.locks()).map(Lock::exclusive).toArray(Lock[]::new);
       if (external) {
         builder.externalAction(actionName(), payloadType(), handler(beans)::call, locks);
       } else {
@@ -151,8 +151,11 @@ record AnnotatedMethod(String bean, Method method, Annotation annotation, boolea
     }
   }
 
-  private static Lock[] locks(String[] exclusive, String[] shared) {
-    return Stream.concat(Stream.of(exclusive).map(Lock::exclusive), Stream.of(shared).map(Lock::shared)).toArray(Lock[]::new);
+  private static Lock[] locks(AssentOperation operation) {
+    Stream<Lock> exclusive = Stream.of(operation.locks()).map(Lock::exclusive);
+    Stream<Lock> shared = Stream.of(operation.sharedLocks()).map(Lock::shared);
+    Stream<Lock> update = Stream.of(operation.updateLocks()).map(Lock::update);
+    return Stream.concat(Stream.concat(exclusive, shared), update).toArray(Lock[]::new);
   }
 
   private Class<?> contextType() {

@@ -21,4 +21,7 @@ public @interface AssentOperation {
   String[] locks() default {};
 
   String[] sharedLocks() default {};
+
+  /** Templates of keys that the operation only reads, and that a later operation of the transaction writes. */
+  String[] updateLocks() default {};
 }
