@@ -31,10 +31,16 @@ func ExampleClient_Run() {
 		if account.Balance < 30 {
 			return fmt.Errorf("only %d left", account.Balance) // rolls back
 		}
-		if err := tx.Defer(ctx, "bank-a", map[string]any{"transfer": tx.ID(), "account": 1, "amount": -30}, assent.Exclusive("accounts/1")); err != nil {
-			return err
+		// Nothing reads the accounts after these writes, so they can be deferred, in one step.
+		posting := func(service string, account, amount int) assent.StepOperation {
+			return assent.StepOperation{Operation: assent.Operation{
+				Service: service,
+				Payload: map[string]any{"transfer": tx.ID(), "account": account, "amount": amount},
+				Locks:   []assent.Lock{assent.Exclusive(fmt.Sprint("accounts/", account))},
+			}}
 		}
-		return tx.Defer(ctx, "bank-b", map[string]any{"transfer": tx.ID(), "account": 7, "amount": 30}, assent.Exclusive("accounts/7"))
+		_, err = tx.Do(ctx, posting("bank-a", 1, -30), posting("bank-b", 7, 30))
+		return err
 	})
 	var unknown *assent.UnknownOutcomeError
 	if errors.As(err, &unknown) {

@@ -471,6 +471,9 @@ func (o StepOperation) MarshalJSON() ([]byte, error) {
 
 // Now locks the keys, executes an operation immediately and returns its result. The service must have
 // an execute endpoint.
+//
+// The operation does not see deferred writes. So write with Now, not Defer, if anything later in the
+// transaction may use that data, including a service that you call.
 func (tx *Tx) Now(ctx context.Context, service string, payload any, locks ...Lock) (json.RawMessage, error) {
 	results, err := tx.Do(ctx, StepOperation{Operation{Service: service, Payload: payload, Locks: locks}, true})
 	if err != nil {
@@ -480,7 +483,10 @@ func (tx *Tx) Now(ctx context.Context, service string, payload any, locks ...Loc
 }
 
 // Defer locks the keys and schedules an operation to run when the transaction commits, after the
-// operations that ran immediately.
+// operations that ran immediately. Until then, even this transaction reads the old data.
+//
+// Defer only the final writes, preferably in one Do. If anything later in the transaction may use the
+// data, including a service that you call, write with Now.
 func (tx *Tx) Defer(ctx context.Context, service string, payload any, locks ...Lock) error {
 	_, err := tx.Do(ctx, StepOperation{Operation{Service: service, Payload: payload, Locks: locks}, false})
 	return err

@@ -13,10 +13,10 @@ import (
 // or neither.
 func order(ctx context.Context, client *assent.Client, item string, price int) error {
 	return client.Run(ctx, func(ctx context.Context, tx *assent.Tx) error {
-		if err := tx.Defer(ctx, "bank", map[string]any{"take": price}, assent.Exclusive("accounts/1")); err != nil {
-			return err
-		}
-		return tx.Defer(ctx, "stock", map[string]any{"item": item}, assent.Exclusive("items/"+item))
+		pay := assent.Operation{Service: "bank", Payload: map[string]any{"take": price}, Locks: []assent.Lock{assent.Exclusive("accounts/1")}}
+		take := assent.Operation{Service: "stock", Payload: map[string]any{"item": item}, Locks: []assent.Lock{assent.Exclusive("items/" + item)}}
+		_, err := tx.Do(ctx, assent.StepOperation{Operation: pay}, assent.StepOperation{Operation: take})
+		return err
 	})
 }
 

@@ -56,12 +56,22 @@ export class Tx<Db = never> {
     return { ...this.#steps.trace, "Assent-Transaction": this.id };
   }
 
-  /** Locks the keys, and schedules an operation to run at the commit. */
+  /**
+   * Locks the keys, and schedules an operation to run at the commit. Until then, even this transaction reads the old data.
+   *
+   * Defer only the final writes, preferably in one `do`. If anything later in the transaction may use the data, including a
+   * service that you call, write with `now`.
+   */
   defer(service: string, payload: unknown, options?: StepOptions): Promise<void> {
     return this.#add({ ...options, service, payload }, () => undefined);
   }
 
-  /** Locks the keys, runs an operation now, and returns its result. The service needs an `execute` endpoint. */
+  /**
+   * Locks the keys, runs an operation now, and returns its result. The service needs an `execute` endpoint.
+   *
+   * The operation does not see deferred writes. So write with `now`, not `defer`, if anything later in the transaction may use
+   * that data, including a service that you call.
+   */
   now<Result = unknown>(service: string, payload: unknown, options?: StepOptions): Promise<Result> {
     return this.#add({ ...options, service, payload, when: "now" }, ([result]) => result as Result);
   }

@@ -373,11 +373,19 @@ class Tx(_Handle[DB]):
         return self._attempt.aborted
 
     def now(self, service: str, payload: Any, *, locks: Locks = ()) -> Any:
-        """Lock the keys, execute an operation and return its result. The service must support `execute`."""
+        """Lock the keys, execute an operation and return its result. The service must support `execute`.
+
+        The operation does not see deferred writes. So write with `now`, not `defer`, if anything later in the
+        transaction may use that data, including a service that you call.
+        """
         return block(self._do(_first, Operation(service, payload, locks=locks, when="now")))
 
     def defer(self, service: str, payload: Any, *, locks: Locks = ()) -> None:
-        """Lock the keys, and run an operation at the commit."""
+        """Lock the keys, and run an operation at the commit. Until then, even this transaction reads the old data.
+
+        Defer only the final writes, preferably in one `do`. If anything later in the transaction may use the data,
+        including a service that you call, write with `now`.
+        """
         block(self._do(_nothing, Operation(service, payload, locks=locks)))
 
     def act(self, service: str, action: str, payload: Any, *, locks: Locks = ()) -> Any:

@@ -94,12 +94,22 @@ public final class Tx {
     return local.handle();
   }
 
-  /** Locks the keys, and adds an operation that runs at the commit. */
+  /**
+   * Locks the keys, and adds an operation that runs at the commit. Until then, even this transaction reads the old data.
+   *
+   * <p>Defer only the final writes, preferably in one {@link #add}. If anything later in the transaction may use the data, including a
+   * service that you call, write with {@link #now}.
+   */
   public void defer(String service, Object payload, Lock... locks) {
     add(Operation.of(service, payload, locks));
   }
 
-  /** Locks the keys, executes an operation, and returns its result. The service needs an {@code execute} endpoint. */
+  /**
+   * Locks the keys, executes an operation, and returns its result. The service needs an {@code execute} endpoint.
+   *
+   * <p>The operation does not see deferred writes. So write with this method, not {@link #defer}, if anything later in the transaction may
+   * use that data, including a service that you call.
+   */
   public <T> @Nullable T now(String service, Object payload, Class<T> resultType, Lock... locks) {
     return execute(Operation.of(service, payload, locks), resultType);
   }
