@@ -161,6 +161,7 @@ type Tx struct {
 
 	contexts  *contextList // of the running function and its own branches; guarded by mu
 	stoppedBy error        // the abort that has canceled them; guarded by mu
+	snapshots *snapshots   // nil until it is needed; guarded by mu
 
 	until     until
 	checked   bool         // WithCheck was given: the coordinator can determine the outcome itself
@@ -558,6 +559,7 @@ func (c *Client) Enlist(ctx context.Context, id, key string, ops ...StepOperatio
 }
 
 // Lock acquires locks without running an operation. Set the service of each lock with Lock.Of.
+// Inside an own branch above READ COMMITTED, a lock comes too late to protect that branch's reads; see Own.
 func (tx *Tx) Lock(ctx context.Context, locks ...Lock) error {
 	if len(locks) == 0 {
 		return nil
@@ -567,7 +569,11 @@ func (tx *Tx) Lock(ctx context.Context, locks ...Lock) error {
 		Locks []Lock `json:"locks"`
 	}{tx.nextStep(), locks}
 	t := &Transaction{}
-	return tx.take(ctx, "/locks", body, t, t)
+	if err := tx.take(ctx, "/locks", body, t, t); err != nil {
+		return err
+	}
+	tx.noteLocks(locks)
+	return nil
 }
 
 // take sends a step and decodes the response into answer. t points to the transaction within answer.

@@ -74,6 +74,9 @@ var assentTable = regexp.MustCompile(`\bassent_(outcome|watermark|cluster)\b`)
 // If the pool is bounded, make Own the first step and take the others in f. It then holds no key while it waits for a
 // connection, which is a wait that the coordinator cannot see. After other steps, Own takes its keys first, as Join does.
 //
+// Above READ COMMITTED, local takes its snapshot before f runs, so pass every key that f reads to Own. If f locks
+// another key of the service, it may read stale data, and the client logs the warning LATE_LOCK once.
+//
 // A transaction can have one own branch per service, and no other operation on that service.
 func (tx *Tx) Own(ctx context.Context, d OwnDatabase, f func(ctx context.Context, local *sql.Tx) error, locks ...Lock) error {
 	return tx.own(ctx, tx.nextStep(), d, f, locks)
@@ -109,6 +112,8 @@ var (
 type localBranch interface {
 	// enter begins the transaction, and claims the branch. The caller must call end even if it fails.
 	enter(ctx context.Context, d OwnDatabase, ticket string) (*sql.Tx, error)
+	// hasSnapshot reports whether enter has taken a snapshot that all later statements read.
+	hasSnapshot() bool
 	// prepare prepares the work. Its error wraps errMaybePrepared if the result is unknown.
 	prepare(ctx context.Context) error
 	// end rolls back the work unless it is prepared, and leaves the connection clean or closed.
@@ -159,6 +164,10 @@ func (tx *Tx) own(ctx context.Context, id stepID, d OwnDatabase, f func(context.
 		return failed(tx.explainEnter(ctx, err))
 	}
 	defer branch.end(ctx) // also if f panics, and before Run's rollback, which would wait for it
+	if branch.hasSnapshot() {
+		closeSnapshot := tx.openSnapshot(d.Service, locks)
+		defer closeSnapshot()
+	}
 	if err := f(ctx, local); err != nil {
 		if sqlState(err) == "57014" { // the branch's statement_timeout may expire before the monitor sees the abort
 			if t, unknown := tx.c.Get(ctx, tx.id); unknown == nil && t.Aborted() {

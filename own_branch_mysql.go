@@ -29,6 +29,7 @@ type xaBranch struct {
 	local    *sql.Tx
 	script   xaScript
 	joins    bool // see OwnDatabase.MultiStatements
+	level    sql.IsolationLevel
 	prepared bool
 }
 
@@ -48,9 +49,9 @@ func (b *xaBranch) enter(ctx context.Context, d OwnDatabase, ticket string) (_ *
 		return nil, err
 	}
 	// MySQL's default, REPEATABLE READ, would hide what was committed before a later step got its keys.
-	level := strings.ToUpper(cmp.Or(d.Isolation, sql.LevelReadCommitted).String())
+	b.level = cmp.Or(d.Isolation, sql.LevelReadCommitted)
 	// With arguments, the driver would by default prepare the call in a round trip of its own.
-	call := fmt.Sprintf(`CALL assent_v1_begin_own(_utf8mb4 X'%x', '%s')`, ticket, level)
+	call := fmt.Sprintf(`CALL assent_v1_begin_own(_utf8mb4 X'%x', '%s')`, ticket, strings.ToUpper(b.level.String()))
 	var reply []byte
 	if err := b.local.QueryRowContext(ctx, call).Scan(&reply); err != nil {
 		return nil, err
@@ -64,6 +65,8 @@ func (b *xaBranch) enter(ctx context.Context, d OwnDatabase, ticket string) (_ *
 	}
 	return b.local, err
 }
+
+func (b *xaBranch) hasSnapshot() bool { return b.level == sql.LevelRepeatableRead }
 
 func (b *xaBranch) prepare(ctx context.Context) error {
 	switch _, err := b.local.ExecContext(ctx, b.script.Prepare[0]); { // XA END

@@ -13,6 +13,7 @@ import (
 type postgresBranch struct {
 	conn  *sql.Conn
 	local *sql.Tx
+	level string // the isolation level, which may be the session's default
 }
 
 func (b *postgresBranch) enter(ctx context.Context, d OwnDatabase, ticket string) (_ *sql.Tx, err error) {
@@ -22,9 +23,14 @@ func (b *postgresBranch) enter(ctx context.Context, d OwnDatabase, ticket string
 		b.local, err = d.DB.BeginTx(ctx, options)
 	}
 	if err == nil {
-		_, err = b.local.ExecContext(ctx, `SELECT assent_v1.enter_own($1)`, ticket)
+		const enter = `SELECT current_setting('transaction_isolation'), assent_v1.enter_own($1)`
+		err = b.local.QueryRowContext(ctx, enter, ticket).Scan(&b.level, new(any))
 	}
 	return b.local, err
+}
+
+func (b *postgresBranch) hasSnapshot() bool {
+	return b.level == "repeatable read" || b.level == "serializable"
 }
 
 func (b *postgresBranch) prepare(ctx context.Context) error {

@@ -2,6 +2,7 @@ import { type Api, asTransaction, isForgotten, pathOf } from "./api.js";
 import { Calls } from "./awaited.js";
 import { backoffMs, Deadline, ignore, LONGEST_TIMER_MS } from "./deadline.js";
 import { Aborted, OutcomeUnknown, Rejected, UsageError } from "./errors.js";
+import type { Snapshot } from "./late-lock.js";
 import type { Scope } from "./nodes.js";
 import { Stop } from "./stop.js";
 import { isAborted, isDecided, type Transaction } from "./transaction.js";
@@ -22,6 +23,7 @@ const STEP_GRACE_MS = 1000;
 export class Attempt implements Steps {
   readonly id: string;
   readonly stop = new Stop();
+  snapshot: Snapshot | undefined;
   readonly #api: Api;
   readonly #scope: Scope;
   readonly #calls = new Calls();

@@ -14,8 +14,8 @@ import { excuse } from "./unhandled.js";
 const CANCEL_AFTER_MS = [50, 500, 1000, 2000];
 
 export class PoolConnection<Db> implements Connection<Db> {
+  readonly isolation: string;
   readonly #client: PoolClient;
-  readonly #isolation: string;
   readonly #adapter: Adapter<Db>;
   readonly #onRelease: () => void;
   readonly #newClient: () => Client;
@@ -36,7 +36,7 @@ export class PoolConnection<Db> implements Connection<Db> {
   constructor(client: PoolClient, isolation: string, adapter: Adapter<Db>, onRelease: () => void, newClient: () => Client) {
     this.#isIdle = watchIdle(client);
     this.#client = client.on("error", this.#onError); // the pool listens only while a connection is idle
-    this.#isolation = isolation;
+    this.isolation = isolation;
     this.#adapter = adapter;
     this.#onRelease = onRelease;
     this.#newClient = newClient;
@@ -44,7 +44,7 @@ export class PoolConnection<Db> implements Connection<Db> {
 
   begin(enter: string, argument: string): Promise<string> {
     return this.query(
-      `BEGIN ISOLATION LEVEL ${this.#isolation}; SELECT assent_v1.${enter}(${this.#client.escapeLiteral(argument)})`,
+      `BEGIN ISOLATION LEVEL ${this.isolation}; SELECT assent_v1.${enter}(${this.#client.escapeLiteral(argument)})`,
     );
   }
 

@@ -30,6 +30,8 @@ export interface Reserve<Db> {
 
 /** `begin` and `query` return the first column of the first row, or "" if there is none. */
 export interface Connection<Db> {
+  /** @internal The isolation level that `begin` sets. */
+  readonly isolation: string;
   /** Begins a local transaction, and calls a function of the schema in the same round trip. */
   begin(enter: "enter" | "enter_own", argument: string): Promise<string>;
   query(sql: string, values?: (string | null)[]): Promise<string>;

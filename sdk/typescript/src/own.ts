@@ -14,6 +14,7 @@ import { ignore } from "./deadline.js";
 import { messageOf, UsageError } from "./errors.js";
 import { Joined } from "./joined.js";
 import { stringify } from "./json.js";
+import { LateLockReport, Snapshot } from "./late-lock.js";
 import { encodeLocks, type Lock } from "./transaction.js";
 
 /** The server's timeouts for a statement and for a lock. They may end the work before a heartbeat reports the abort. */
@@ -30,6 +31,7 @@ export class OwnBranches<Db> {
   readonly #database: Database<Db>;
   readonly #poolTimeouts: boolean;
   readonly #install = once(install);
+  readonly #lateLocks = new LateLockReport();
 
   constructor(database: Database<Db>, poolTimeouts: boolean) {
     if (!database.service)
@@ -63,6 +65,8 @@ export class OwnBranches<Db> {
     try {
       await this.#install(connection);
       ticket ??= await enlist();
+      if (["repeatable read", "serializable"].includes(connection.isolation))
+        attempt.snapshot = new Snapshot(this.service, locks, this.#lateLocks);
       return await this.#transact(attempt, connection, ticket, work);
     } catch (error) {
       if (TIMED_OUT.includes(serverError(error)?.sqlstate ?? "")) await attempt.throwIfAborted();

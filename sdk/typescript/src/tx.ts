@@ -1,4 +1,5 @@
 import { UsageError } from "./errors.js";
+import type { Snapshot } from "./late-lock.js";
 import { encodeOperation, type Lock, type LockMode, type Operation } from "./transaction.js";
 
 /** Sends the steps of a transaction. */
@@ -6,6 +7,8 @@ export interface Steps {
   readonly id: string;
   readonly trace: Record<string, string> | undefined;
   readonly signal: AbortSignal;
+  /** The snapshot of an own branch above READ COMMITTED. */
+  readonly snapshot: Snapshot | undefined;
   /** Sends a step, and returns what `pick` makes of its results. */
   step<T>(
     route: "operations" | "locks",
@@ -96,9 +99,14 @@ export class Tx<Db = never> {
     return this.#steps.step("operations", { operations: operations.map(encodeOperation) }, (results) => results);
   }
 
-  /** Locks keys without running an operation. */
+  /**
+   * Locks keys without running an operation.
+   *
+   * Above READ COMMITTED, `db` has taken its snapshot by now. A new key of its service therefore does not protect its reads,
+   * and the client emits the warning `LATE_LOCK` once. Name that key in the `locks` of `run` or `join`.
+   */
   lock(locks: readonly { service: string; key: string; mode?: LockMode }[]): Promise<void> {
-    return this.#steps.step("locks", { locks }, () => undefined);
+    return this.#steps.step("locks", { locks }, () => this.#steps.snapshot?.noteLocks(locks));
   }
 
   #add<T>(operation: Operation, pick: (results: unknown[]) => T): Promise<T> {

@@ -102,6 +102,37 @@ test("an order, its payment and its receipt commit together", async () => {
   assert.deepEqual(await Promise.all(["piano", "gift", "pen", "book"].map(exists)), [false, false, false, true]);
 });
 
+test("a client warns once if an own branch locks a key after its snapshot", async (t) => {
+  const emitWarning = t.mock.method(process, "emitWarning", () => {});
+  const client = (isolation, from = fromPg, source = shop.pool) =>
+    new Assent({ endpoints: coordinator.url, own: from(source, { service: "shop-db", isolation }) });
+  const warnings = () => emitWarning.mock.calls.map((call) => call.arguments[0]).filter((line) => /LATE_LOCK/.test(line));
+  for (const [isolation, locks, service, key, want] of [
+    ["repeatable read", ["a"], "shop-db", "b", 1],
+    ["serializable", ["a/1"], "shop-db", "a/10", 1],
+    ["serializable", ["a/1"], "shop-db", "a", 1],
+    ["serializable", ["a"], "shop-db", "/", 1],
+    [undefined, ["a"], "shop-db", "b", 0],
+    ["serializable", [{ key: "a", mode: "shared" }], "shop-db", "a", 0],
+    ["serializable", ["a"], "shop-db", "a/1/x", 0],
+    ["serializable", ["/"], "shop-db", "b", 0],
+    ["serializable", [], "shop-db", "b", 0],
+    ["serializable", ["a"], "bank", "b", 0],
+  ]) {
+    emitWarning.mock.resetCalls();
+    const own = client(isolation);
+    for (let run = 0; run < 2; run++) await own.run({ locks }, (tx) => tx.lock([{ service, key }]));
+    assert.equal(warnings().length, want, JSON.stringify([isolation, locks, service, key]));
+  }
+
+  emitWarning.mock.resetCalls();
+  const joiner = client("serializable", fromDrizzle, db);
+  const outsideRun = AsyncResource.bind((work) => work());
+  const lockLate = (_db, tx) => tx.lock([{ service: "shop-db", key: "b" }]);
+  await plain.run((tx) => outsideRun(() => joiner.join(tx.headers(), { locks: ["a"] }, lockLate)));
+  assert.match(warnings().join(), /snapshot.*service shop-db, key b/);
+});
+
 test("an idempotency key that cannot take effect is rejected", async () => {
   for (const idempotencyKey of [undefined, null, 4711, "order/\ud800"]) {
     const invalid = { reason: "INVALID_FIELD", message: /idempotency key must be/ };

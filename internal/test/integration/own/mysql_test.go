@@ -57,6 +57,7 @@ func testMySQLOwnBranches(t *testing.T, joins bool) {
 		"session": s.session, "failures": s.failedWork, "misconfiguration": s.misconfiguration, "late client": s.lateClient,
 		"rollback of an open branch": s.rollbackWhileOpen, "hung client": s.hungClient, "lost response to XA PREPARE": s.lostXAPrepare,
 		"canceled statement": s.canceledStatement, "abort with a full pool": s.abortWithFullPool, "round trips": s.roundTrips,
+		"late locks": s.lateLocks,
 	} {
 		t.Run(name, test)
 	}
@@ -256,6 +257,18 @@ func (s *mysqlSystem) roundTrips(t *testing.T) {
 		t.Errorf("got %d requests, want %d", requests, want)
 	}
 	s.wantOrders(t, id, "counted", 1)
+}
+
+func (s *mysqlSystem) lateLocks(t *testing.T) {
+	for level, want := range map[sql.IsolationLevel]int{sql.LevelDefault: 0, sql.LevelReadCommitted: 0, sql.LevelRepeatableRead: 1} {
+		client, log := s.loggingClient(t)
+		shop := s.shop
+		shop.Isolation = level
+		testkit.NoError(t, client.Run(t.Context(), func(ctx context.Context, tx *assent.Tx) error {
+			return tx.Own(ctx, shop, locking(tx, assent.Shared("b").Of("shop-db")), assent.Exclusive("a"))
+		}))
+		wantLateLocks(t, log, want)
+	}
 }
 
 // A client that stalls before XA START is stopped by the tombstone, and by the watermark once that is deleted.

@@ -69,7 +69,7 @@ func TestOwnBranches(t *testing.T) {
 		"holder of a key connects": s.holderConnects, "pgxpool": s.pgxPool, "canceled at every step": s.canceledAtEveryStep,
 		"join over gRPC":        s.joinOverGRPC,
 		"abort behind a pooler": s.abortBehindPooler, "statement without a context": s.timeoutEndsStatementWithoutContext,
-		"agent of one test": s.agentOfOneTest, "pool timeouts": s.poolTimeouts,
+		"agent of one test": s.agentOfOneTest, "pool timeouts": s.poolTimeouts, "late locks": s.lateLocks,
 	} {
 		t.Run(name, test)
 	}

@@ -27,6 +27,10 @@ class Local(ABC, Generic[DB]):
         """Call a function of the schema assent_v1."""
 
     @abstractmethod
+    async def enter_own(self, ticket: str) -> str:
+        """Call assent_v1.enter_own, and return the server's name for the isolation level in the same round trip."""
+
+    @abstractmethod
     def start_work(self, check: Hook | None = None) -> DB:
         """Return the user's handle. Until `end_work`, statements need an open transaction, and call `check`."""
 

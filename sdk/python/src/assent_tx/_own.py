@@ -9,6 +9,7 @@ from ._admission import SPARE_FOR_JOIN, SPARE_FOR_RUN
 from ._database import EARLY_HOOKS, Database, Hook, SwallowedError, WorkEnded, run_hooks, server_error
 from ._errors import AlreadyJoined, UsageError
 from ._io import Coro
+from ._late_lock import LateLockReport, Snapshot
 from ._model import Locks, present, wire_locks
 from ._schema import TABLES_MISSING, tables_missing
 from ._settings import log
@@ -33,9 +34,11 @@ class OwnSettings:
 
 
 class OwnBranch:
-    def __init__(self, database: Database[Any], locks: Locks, attempt: Attempt, settings: OwnSettings):
+    def __init__(
+        self, database: Database[Any], locks: Locks, attempt: Attempt, settings: OwnSettings, late_locks: LateLockReport
+    ):
         self._database, self._locks, self._attempt = database, locks, attempt
-        self._settings = settings
+        self._settings, self._late_locks = settings, late_locks
         self.hooks: list[Hook] = []
         self.entered = self.maybe_prepared = False
 
@@ -71,8 +74,10 @@ class OwnBranch:
         try:
             if not self._attempt.joiner:
                 ticket = await self._attempt.add_own_branch(operation)
-            await _explained(local.call("enter_own", _json.dumps(ticket).decode()))
+            level = await _explained(local.enter_own(_json.dumps(ticket).decode()))
             self.entered = True
+            if level in ("repeatable read", "serializable"):
+                self._attempt.snapshot = Snapshot(operation["service"], operation.get("locks", ()), self._late_locks)
             stop = self._attempt.stop
             async with stop.enclosing(self._database.is_async, local.driver):
                 result = await work(local.start_work(stop.check))

@@ -16,6 +16,7 @@ from ._database import Database, check_outside, inside, invoke
 from ._errors import NoTransaction, OutcomeUnknown, Rejected, Replayed, UsageError
 from ._idempotency import key_of
 from ._ids import ID, id_at
+from ._late_lock import LateLockReport
 from ._model import (
     Duration,
     KeyOutcome,
@@ -106,6 +107,7 @@ class Protocol:
     ):
         self.nodes, self._io, self._own, self._trace = nodes, nodes.io, own, trace
         self._own_settings = own_settings
+        self._late_locks = LateLockReport()
         self.local = local
         self._slots: dict[str, Slots] = {}
         self._unordered_calls = itertools.count()
@@ -264,7 +266,7 @@ class Protocol:
                 view = await self._await_holder(scope.within(COMPLETION_WAIT), view)
                 raise Replayed(transaction_of(view, replayed=True))
             attempt = Attempt(self.nodes, scope, view["id"])
-            own = OwnBranch(self._own, locks, attempt, self._own_settings) if self._own else None
+            own = OwnBranch(self._own, locks, attempt, self._own_settings, self._late_locks) if self._own else None
             try:
                 result = await self._attempt(attempt, own, function, idle)
             except Exception as error:
@@ -341,7 +343,7 @@ class Protocol:
                 f"the request needs one valid {TRANSACTION_HEADER} header: its sender must add tx.headers()"
             )
         attempt = Attempt(self.nodes, self._scope(deadline), ids[0], joiner=self._own.service)
-        own = OwnBranch(self._own, locks, attempt, self._own_settings)
+        own = OwnBranch(self._own, locks, attempt, self._own_settings, self._late_locks)
         try:
             with attempt.watched():
                 return await own.run(functools.partial(self._work, attempt, function))

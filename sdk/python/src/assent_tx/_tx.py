@@ -12,6 +12,7 @@ from . import _json
 from ._database import DB
 from ._errors import Aborted, AlreadyJoined, OutcomeUnknown, Rejected, UsageError
 from ._io import Coro, block, in_thread, spawn
+from ._late_lock import Snapshot
 from ._model import (
     Duration,
     Lock,
@@ -53,6 +54,7 @@ class Attempt:
         self.joiner = joiner  # the service of the own branch, if the transaction is a caller's
         self.sent_step = False
         self.db: Any = None
+        self.snapshot: Snapshot | None = None  # of an own branch above READ COMMITTED
         self.open = True  # the function has not returned
         self.view: View | None = None  # the latest that reported a decision
         self._numbers = itertools.count(1)
@@ -357,7 +359,12 @@ class _Handle(Generic[DB]):
 
     def _lock(self, service: str, locks: Iterable[str | Lock]) -> Coro[None]:
         items = [{"service": service, "key": lock.key, "mode": lock.mode} for lock in lock_list(locks)]
-        return self._attempt.step("locks", "locks", items, _nothing)
+
+        def note_locks(_: list[Any]) -> None:
+            if self._attempt.snapshot:
+                self._attempt.snapshot.note_locks(items)
+
+        return self._attempt.step("locks", "locks", items, note_locks)
 
 
 class Tx(_Handle[DB]):
@@ -400,7 +407,11 @@ class Tx(_Handle[DB]):
         block(self._do(_nothing, op))
 
     def lock(self, service: str, *locks: str | Lock) -> None:
-        """Lock keys without running an operation."""
+        """Lock keys without running an operation.
+
+        Above READ COMMITTED, `db` has taken its snapshot by now. A new key of its service therefore does not protect
+        its reads, and the client logs the warning `LATE_LOCK` once. Name that key in the transaction's `locks`.
+        """
         block(self._lock(service, locks))
 
     def do(self, *operations: Operation) -> list[Any]:

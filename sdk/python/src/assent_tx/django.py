@@ -38,9 +38,13 @@ __all__ = [
 
 
 def _call(connection: BaseDatabaseWrapper, function: str, *arguments: str | None) -> str:
+    return _query(connection, f"SELECT assent_v1.{function}({', '.join(['%s'] * len(arguments))})", *arguments)
+
+
+def _query(connection: BaseDatabaseWrapper, statement: str, *arguments: str | None) -> str:
     try:
         with connection.cursor() as cursor:
-            cursor.execute(f"SELECT assent_v1.{function}({', '.join(['%s'] * len(arguments))})", arguments)
+            cursor.execute(statement, arguments)
             reply: str = cursor.fetchone()[0]
     except Exception as error:
         if is_standby(error):
@@ -166,6 +170,10 @@ class _Local(Local[BaseDatabaseWrapper]):
 
     async def call(self, function: str, argument: str | None) -> str:
         return _call(self._connection, function, argument)
+
+    async def enter_own(self, ticket: str) -> str:
+        statement = "SELECT current_setting('transaction_isolation'), assent_v1.enter_own(%s)"
+        return _query(self._connection, statement, ticket)
 
     def start_work(self, check: Hook | None = None) -> BaseDatabaseWrapper:
         def guard(execute: Callable[..., Any], *arguments: Any) -> Any:

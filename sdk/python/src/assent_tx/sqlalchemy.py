@@ -52,9 +52,16 @@ def _select(function: str, count: int) -> TextClause:
     return text(f"SELECT assent_v1.{function}({', '.join(f':p{i}' for i in range(count))})")
 
 
+_ENTER_OWN = text("SELECT current_setting('transaction_isolation'), assent_v1.enter_own(:p0)")
+
+
 def _call(connection: Connection, function: str, *arguments: str | None) -> str:
+    return _query(connection, _select(function, len(arguments)), *arguments)
+
+
+def _query(connection: Connection, statement: TextClause, *arguments: str | None) -> str:
     try:
-        reply: str = connection.scalar(_select(function, len(arguments)), {f"p{i}": a for i, a in enumerate(arguments)})
+        reply: str = connection.scalar(statement, {f"p{i}": a for i, a in enumerate(arguments)})
     except Exception as error:
         if is_standby(error):
             connection.invalidate()
@@ -295,6 +302,9 @@ class _Local(Local[DB]):
 
     async def call(self, function: str, argument: str | None) -> str:
         return await self._run(lambda: _call(self._connection, function, argument))
+
+    async def enter_own(self, ticket: str) -> str:
+        return await self._run(lambda: _query(self._connection, _ENTER_OWN, ticket))
 
     def start_work(self, check: Hook | None = None) -> DB:
         _working[self._connection] = self

@@ -26,10 +26,13 @@ final class Attempt {
   private final Deadline deadline;
   private final Payloads payloads;
   private final OwnSettings settings;
+  private final LateLockReport lateLocks;
   private final AtomicInteger stepNumbers = new AtomicInteger();
 
   /** The step key of the join, or null if the transaction began here. */
   private volatile @Nullable String joinKey;
+  /** The snapshot of an own branch above READ COMMITTED. */
+  private volatile @Nullable Snapshot snapshot;
   private int openSteps;
   private boolean closed;
   /** Set once a step may have taken effect without its caller knowing. The transaction must then not commit. */
@@ -44,12 +47,13 @@ final class Attempt {
   private boolean watching;
   private @Nullable Future<?> nextWatch;
 
-  Attempt(Session session, String id, Deadline deadline, Payloads payloads, OwnSettings settings) {
+  Attempt(Session session, String id, Deadline deadline, Payloads payloads, OwnSettings settings, LateLockReport lateLocks) {
     this.session = session;
     this.id = id;
     this.deadline = deadline;
     this.payloads = payloads;
     this.settings = settings;
+    this.lateLocks = lateLocks;
   }
 
   String id() {
@@ -164,6 +168,9 @@ final class Attempt {
       try {
         Dialect dialect = own.database().detect(local.handle());
         local.enterOwn(dialect, ticket == null ? requestTicket(own, options, dialect) : ticket);
+        if (local.hasSnapshot()) {
+          snapshot = new Snapshot(own.service(), options.locks, lateLocks);
+        }
         return local;
       } catch (Throwable e) {
         local.close();
@@ -390,8 +397,16 @@ final class Attempt {
     return results;
   }
 
+  void lock(String service, List<Lock> locks) {
+    step("/locks", nextStep("locks", Lock.encode(locks, service)), view -> view);
+    Snapshot taken = snapshot;
+    if (taken != null) {
+      taken.noteLocks(service, locks);
+    }
+  }
+
   /** Sends a step. {@code view} finds the transaction in the response. */
-  Json step(String route, Json body, UnaryOperator<Json> view) {
+  private Json step(String route, Json body, UnaryOperator<Json> view) {
     beginStep();
     try {
       Json response = session.call(NewWork.STEP, "POST", "/v1/transactions/" + id + route, body, deadline,

@@ -46,6 +46,11 @@ final class LocalWork implements AutoCloseable {
     }
   }
 
+  /** Returns whether entering takes a snapshot that all later statements read. */
+  boolean hasSnapshot() {
+    return isolation != Database.Isolation.READ_COMMITTED;
+  }
+
   private String level() {
     return isolation.name().replace('_', ' ');
   }

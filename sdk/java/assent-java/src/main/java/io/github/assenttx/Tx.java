@@ -129,9 +129,14 @@ public final class Tx {
     send(operations);
   }
 
-  /** Acquires locks at a service. */
+  /**
+   * Acquires locks at a service.
+   *
+   * <p>Above READ COMMITTED, the own branch has taken its snapshot by now. A new key of its service therefore does not protect its reads,
+   * and the client logs the warning {@code LATE_LOCK} once. Name that key in {@link TxOptions#locking}, or in the annotation.
+   */
   public void lock(String service, Lock... locks) {
-    attempt.step("/locks", attempt.nextStep("locks", Lock.encode(List.of(locks), service)), view -> view);
+    attempt.lock(service, List.of(locks));
   }
 
   private <T> @Nullable T execute(Operation operation, Class<T> resultType) {
