@@ -451,6 +451,7 @@ func TestKillAtEveryStepKeepsHistorySerializable(t *testing.T) {
 					t.Errorf("%s was never reached; %d transactions committed", point, h.done.Load())
 				}
 				proc.Kill()
+				expectRecorded(t, proc, preparedInPostgres(minute(), t, servers...))
 				if err := proc.Start(minute()); err != nil {
 					t.Error(err)
 				}

@@ -130,6 +130,11 @@ func killAt(ctx context.Context, t *testing.T, proc *serveproc.Process, books []
 		t.Fatalf("%s was never reached; %d transfers committed, %d aborted, %d sent again\n%s",
 			failpoint, load.Committed.Load(), load.Aborted.Load(), load.Retried.Load(), proc.Report(context.WithoutCancel(ctx)))
 	}
+	prepared := preparedInBooks(ctx, t, books)
+	if len(prepared) == 0 && strings.HasPrefix(failpoint, "before-append:COMMIT") {
+		t.Error("the ledgers list no prepared branch, although a transfer was about to commit")
+	}
+	expectRecorded(t, proc, prepared)
 	if err := proc.Start(ctx); err != nil {
 		t.Fatal(err)
 	}

@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -17,6 +18,8 @@ import (
 	"github.com/assent-tx/assent/internal/demo/ledger"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
+	"github.com/assent-tx/assent/participant"
 )
 
 var killMinutes = flag.Float64("kill.minutes", 0.25, "how long TestKillPostgresKeepsTransfersAtomic kills")
@@ -61,6 +64,7 @@ func TestKillPostgresKeepsTransfersAtomic(t *testing.T) {
 	restart := map[string]func(){
 		"coordinator": func() {
 			proc.Kill()
+			expectRecorded(t, proc, preparedInPostgres(ctx, t, servers...))
 			if err := proc.Start(ctx); err != nil {
 				t.Fatal(err)
 			}
@@ -121,6 +125,22 @@ func pgBank(ctx context.Context, t *testing.T) *pgtest.Cluster {
 		t.Fatal(err)
 	}
 	return server
+}
+
+// preparedInPostgres returns the prepared branches of all the servers' databases.
+func preparedInPostgres(ctx context.Context, t *testing.T, servers ...*pgtest.Cluster) (prepared []participant.InDoubt) {
+	t.Helper()
+	for _, s := range servers {
+		gids, err := s.Query(ctx, "postgres", "SELECT gid FROM pg_prepared_xacts")
+		testkit.NoError(t, err)
+		for gid := range strings.FieldsSeq(gids) {
+			fields := strings.Split(gid, ":") // assent:CLUSTER:TRANSACTION:BRANCH:DIGEST
+			branch, err := strconv.ParseUint(fields[3], 10, 32)
+			testkit.NoError(t, err)
+			prepared = append(prepared, participant.InDoubt{Transaction: fields[2], Branch: uint32(branch)})
+		}
+	}
+	return prepared
 }
 
 // pgAgent returns an agent for such a server, which sweeps for orphans continuously.

@@ -12,12 +12,14 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
@@ -108,6 +110,9 @@ func killAtRandom(t *testing.T, s *system, l *load) (kills int) {
 			if err != nil {
 				t.Fatalf("restart %s: %v", p.name, err)
 			}
+			if missing := s.unrecorded(t); missing != nil {
+				t.Fatalf("after the restart of %s, the log has no record of the prepared branches %v", p.name, missing)
+			}
 			l.awaitProgress(t, s, "the restart of "+p.name)
 			t.Logf("killed %s; every relay had committed again after %.1fs", p.name, time.Since(began).Seconds())
 		}
@@ -128,6 +133,42 @@ func plantFaults(t *testing.T, s *system, transfers []transfer) {
 	wantProblem(t, snap, last.name+": account 7 has")
 	wantProblem(t, snap, last.name+" still has prepared transactions: [planted]")
 	wantProblem(t, snap, last.name+" still has 1 open transactions")
+
+	gid := "assent:" + strings.Repeat("0", 32) + ":" + assent.NewID() + ":1:0000000000000000"
+	testkit.NoError(t, first.postgres.SQL(t.Context(), "postgres", `BEGIN`, `PREPARE TRANSACTION '`+gid+`'`))
+	if missing := s.unrecorded(t); !slices.Equal(missing, []string{gid}) {
+		t.Errorf("the unrecorded branches are %v, want %s", missing, gid)
+	}
+}
+
+// unrecorded returns the branches that are prepared on PostgreSQL although the coordinator has no record of them. No kill may
+// produce such a branch, because the sweeps leave it to an operator.
+func (s *system) unrecorded(t *testing.T) (missing []string) {
+	client, err := assent.New(assent.Config{Endpoints: s.cluster.URLs()})
+	testkit.NoError(t, err)
+	defer client.Close()
+	for _, site := range s.sites {
+		if site.postgres == nil {
+			continue
+		}
+		gids, err := site.postgres.Query(t.Context(), "postgres", `SELECT gid FROM pg_prepared_xacts WHERE gid LIKE 'assent:%'`)
+		testkit.NoError(t, err)
+		for gid := range strings.FieldsSeq(gids) {
+			fields := strings.Split(gid, ":") // assent:CLUSTER:TRANSACTION:BRANCH:DIGEST
+			branch, err := strconv.Atoi(fields[3])
+			testkit.NoError(t, err)
+			testkit.Poller{Timeout: patience}.Eventually(t, func() error {
+				tx, err := client.Get(t.Context(), fields[2])
+				rejection, rejected := errors.AsType[*assent.Error](err)
+				if rejected && rejection.Reason == assent.ReasonNotFound || err == nil && branch > len(tx.Branches) {
+					missing = append(missing, gid)
+					return nil
+				}
+				return err
+			})
+		}
+	}
+	return missing
 }
 
 // load is the clients, each of which sends one transfer at a time to a random relay.

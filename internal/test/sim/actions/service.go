@@ -117,6 +117,9 @@ func (s *service) serve(c *shard.Call) (d shard.CallDone) {
 		next = sim.Voted(answer, false)
 		p.votedYes = p.votedYes || answer != shard.VoteNo
 		if next == sim.Prepared {
+			if !j.forked { // otherwise a restore may have lost the record
+				s.w.AuditPrepared(s.w.log.tip, c.ID, c.Branch, c.Service)
+			}
 			s.use(j, p)
 			s.mayBreak(p, r)
 		}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/test/sim/sessions"
@@ -328,6 +329,11 @@ func sorted(waiting map[shard.Token]*request) []*request {
 func (c *Cluster) Committed(id txnid.ID) bool {
 	b := c.groups[id.Shard(uint32(len(c.groups)))].books[id]
 	return b != nil && b.committed && b.ended
+}
+
+// Home implements sessions.Cluster.
+func (c *Cluster) Home(id txnid.ID) *txn.State {
+	return c.groups[id.Shard(uint32(len(c.groups)))].oracle
 }
 
 // Quiet implements sessions.Cluster. It reports whether every shard has a leader, all replicas have

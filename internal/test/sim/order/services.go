@@ -17,6 +17,9 @@ func (w *world) call(from *replica, c *shard.Call) {
 		}
 		done, delayUs := shard.CallDone{ID: c.ID, Branch: c.Branch, Phase: c.Phase, Attempt: c.Attempt, Term: c.Term}, 100+w.UpTo(5*ms)
 		done.Response = w.serve(j, c)
+		if done.Response == shard.VoteYes {
+			w.AuditPrepared(w.home(c.ID).state, c.ID, c.Branch, c.Service)
+		}
 		if done.Response == shard.Executed {
 			done.Results = [][]byte{nil}
 		}

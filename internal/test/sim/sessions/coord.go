@@ -50,6 +50,8 @@ func (s *single) Committed(id txnid.ID) bool {
 	return t != nil && t.Status == txn.Committed
 }
 
+func (s *single) Home(id txnid.ID) *txn.State { return s.of(id).oracle }
+
 func (s *single) Duplicated(txnid.ID) bool { return false }
 
 func (s *single) Heal() {}

@@ -45,6 +45,7 @@ func (u *user) doOwnWork(v *shard.View) {
 		for _, i := range b.items {
 			p.items[i.key] = append(p.items[i.key], item{i.value, u.id, true})
 		}
+		w.AuditPrepared(w.cluster.Home(u.id), u.id, v.BranchTickets[0].Branch, p.name)
 		p.rows[u.id] = sim.Voted(shard.VoteYes, false)
 		w.Hit(OwnPrepared)
 		if w.Chance(w.opt.SilentPct) {

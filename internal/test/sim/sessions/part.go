@@ -280,6 +280,7 @@ func (p *part) prepare(c *shard.Call, d *shard.CallDone) {
 	if len(b.items) == 0 && p.w.IntN(3) > 0 {
 		d.Response = shard.VoteReadOnly
 	}
+	p.w.AuditPrepared(p.w.cluster.Home(c.ID), c.ID, c.Branch, p.name)
 	p.rows[c.ID] = sim.Voted(d.Response, c.OnePhase)
 	switch p.rows[c.ID] { //nolint:exhaustive // a refusal has returned above
 	case sim.ReadOnly:

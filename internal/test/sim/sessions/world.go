@@ -109,6 +109,8 @@ type Cluster interface {
 	Ask(id txnid.ID, ev func(shard.Token) shard.Event, answer func(*shard.Reply))
 	// Committed reports whether a transaction has committed and ended according to the log.
 	Committed(id txnid.ID) bool
+	// Home returns the state of a transaction's home shard, after all its committed entries.
+	Home(id txnid.ID) *txn.State
 	// Duplicated reports whether the network has sent a copy of a transaction's submission.
 	Duplicated(id txnid.ID) bool
 	// Heal stops all faults that the cluster itself injects.
