@@ -46,8 +46,8 @@ command runs the check there, and stops if that is not possible.
 
 Use the agent's DSN and --dsn-ca. The agent may keep running. The outcome is recorded in the database,
 so the branch cannot run again. It must agree with the coordinator's decision, unless
-that has expired or a restore has put it in doubt. Services that use the Go SDK with
-PostgreSQLPrepared or MySQLPrepared have the same tables and are finished in the same way.`
+that has expired, a restore has put it in doubt, or the log has lost the branch. Services that use
+the Go SDK with PostgreSQLPrepared or MySQLPrepared have the same tables and are finished in the same way.`
 }
 
 // finishTimeout bounds the whole command, which may wait for a lock or a standby.

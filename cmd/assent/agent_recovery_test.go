@@ -144,10 +144,12 @@ func testAgentFinish(t *testing.T, d *realDatabase) {
 		accepted []string
 	}{
 		{200, `{"state":"committed"}`, []string{"--rollback"}, []string{"--commit"}},
-		{200, `{"state":"aborted"}`, []string{"--commit"}, []string{"--rollback"}},
+		{200, `{"state":"aborted","branches":[{"id":"1"}]}`, []string{"--commit"}, []string{"--rollback"}},
+		{200, `{"state":"aborted","branches":[]}`, nil, []string{"--commit"}},
 		{200, `{"state":"aborting","restored":true}`, nil, []string{"--commit"}},
 		{200, `{"state":"preparing","restored":true}`, []string{"--commit", "--rollback"}, []string{"--force", "--rollback"}},
-		{404, refusedBy("NOT_FOUND", ""), []string{"--commit"}, []string{"--rollback"}},
+		{404, refusedBy("NOT_FOUND", ""), nil, []string{"--rollback"}},
+		{404, refusedBy("NOT_FOUND", ""), nil, []string{"--commit"}},
 		{410, refusedBy("ID_EXPIRED", ""), nil, []string{"--commit"}},
 	} {
 		answer.Store(&response{status: tt.status, body: tt.body})
@@ -238,7 +240,8 @@ func testAgentStartsDuringMigration(t *testing.T, d *realDatabase) {
 	defer background("serve", "--data", data, "--http", address, "--grpc", "")()
 	var status struct{ Cluster string }
 	await("the coordinator", func() bool { return json.Unmarshal([]byte(get("/v1/cluster")), &status) == nil && status.Cluster != "" })
-	if vote := d.prepare(t, status.Cluster, recentID(1)); vote != "yes" {
+	id := recentID(1)
+	if vote := d.prepare(t, status.Cluster, id); vote != "yes" {
 		t.Fatalf("vote = %q, want yes", vote)
 	}
 	var altered atomic.Bool
@@ -249,7 +252,11 @@ func testAgentStartsDuringMigration(t *testing.T, d *realDatabase) {
 	await("the ALTER to block", func() bool { n, _ := d.query(d.waiting); return n == "1" })
 
 	defer background("agent", d.kind, "--service", "bank", "--dsn", d.dsn, "--coordinator", url, "--operations", file)()
-	await("the sweep's rollback to unblock the ALTER", altered.Load)
+	await("the cancel of the orphan", func() bool {
+		code, _, _ := assent(t, "", "recovery", "cancel", id, "--reason", "made by hand", "--url", url)
+		return code == exitOK
+	})
+	await("the rollback to unblock the ALTER", altered.Load)
 	await("the finding", func() bool { return strings.Contains(get("/v1/findings"), "line 3: operation report") })
 	if metric := `assent_service_disabled_operations{service="bank"} 1`; !strings.Contains(get("/metrics"), metric) {
 		t.Errorf("the metrics lack %s", metric)

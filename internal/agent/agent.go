@@ -31,6 +31,8 @@ type Agent struct {
 	suspect   map[string]int  // orphan candidates, with the number of consecutive sweeps that have seen each
 	warned    map[string]bool // branches for which a warning has been logged
 
+	unrecorded []string // suspects that the coordinator's log has lost, and for which its sweep has been requested
+
 	registered atomic.Bool   // the coordinator has accepted a registration of this process
 	adopted    atomic.Bool   // the coordinator has stored such a registration while the service was draining
 	announced  chan struct{} // receives a value after a registration

@@ -123,8 +123,10 @@ func (f *fakeCoordinator) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case rollback && f.held:
 		refuse(503, "CLUSTER_HELD")
 	case state == "" && rollback:
-		f.states[id] = "aborted"
-		fmt.Fprint(w, `{"state":"aborted"}`)
+		f.states[id] = "never begun"
+		fallthrough
+	case state == "never begun":
+		fmt.Fprint(w, `{"state":"aborted","branches":[]}`)
 	case state == "":
 		refuse(404, "NOT_FOUND")
 	case state == "expired":
@@ -132,7 +134,7 @@ func (f *fakeCoordinator) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case state == "failing":
 		refuse(503, "NOT_READY")
 	default:
-		fmt.Fprintf(w, `{"state":%q}`, state)
+		fmt.Fprintf(w, `{"state":%q,"branches":[{"id":"1"}]}`, state)
 	}
 }
 
@@ -167,18 +169,18 @@ func TestSweepRollsBackBranchesReportedAbortedTwice(t *testing.T) {
 		t.Errorf("a coordinator that is not ready: %v", err)
 	}
 	for state, id := range ids {
-		if gone := state == "" || state == "aborted"; slices.Contains(h.held, id) == gone {
+		if gone := state == "aborted"; slices.Contains(h.held, id) == gone {
 			t.Errorf("%q: still prepared: %v", state, !gone)
 		}
 	}
 	m := a.metrics
-	if o, h, p := testutil.ToFloat64(m.orphans), testutil.ToFloat64(m.hazards), testutil.ToFloat64(m.prepared); o != 2 || h != 2 || p != 9 {
-		t.Errorf("%v orphans, %v hazards, %v prepared; want 2, 2, 9", o, h, p)
+	if o, h, p := testutil.ToFloat64(m.orphans), testutil.ToFloat64(m.hazards), testutil.ToFloat64(m.prepared); o != 1 || h != 3 || p != 9 {
+		t.Errorf("%v orphans, %v hazards, %v prepared; want 1, 3, 9", o, h, p)
 	}
 }
 
 // A paused cluster cannot record the abort of an unknown transaction. That is no failure of the sweep,
-// and the branch stays prepared until the release.
+// which records the abort after the release.
 func TestSweepKeepsBranchesWhileClusterIsHeld(t *testing.T) {
 	f := &fakeCoordinator{states: map[string]string{}, held: true}
 	srv := httptest.NewServer(f)
@@ -193,8 +195,8 @@ func TestSweepKeepsBranchesWhileClusterIsHeld(t *testing.T) {
 	f.mu.Lock()
 	f.held = false
 	f.mu.Unlock()
-	if err := a.Sweep(t.Context()); err != nil || len(h.held) != 0 {
-		t.Errorf("after the release: %v, %d branches", err, len(h.held))
+	if err := a.Sweep(t.Context()); err != nil || len(h.held) != 1 || f.states[h.held[0]] != "never begun" {
+		t.Errorf("after the release: %v, %d branches, the states %v", err, len(h.held), f.states)
 	}
 }
 

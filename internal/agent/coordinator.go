@@ -9,6 +9,8 @@ import (
 	"log/slog"
 	"net/http"
 	"net/url"
+	"slices"
+	"strconv"
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
@@ -73,26 +75,29 @@ func (a *Agent) requestSweep(ctx context.Context) {
 // record of the id, and would wrongly confirm that the transaction never commits.
 type transaction struct{ cluster, id string }
 
-// state returns what the coordinator knows about the transaction.
-func (c *coordinator) state(ctx context.Context, t transaction) (orphan.State, error) {
-	return c.stateOf(ctx, t, http.MethodGet, "/v1/transactions/"+t.id)
+// state returns what the coordinator knows about a prepared branch of the transaction.
+func (c *coordinator) state(ctx context.Context, t transaction, branch uint32) (orphan.State, error) {
+	return c.stateOf(ctx, t, branch, http.MethodGet, "/v1/transactions/"+t.id)
 }
 
-// abort ensures that an undecided transaction never commits, and returns its state. The coordinator records the
-// abort even for an unknown id. A paused cluster records nothing, and the state is then orphan.Paused.
-func (c *coordinator) abort(ctx context.Context, t transaction) (orphan.State, error) {
-	return c.stateOf(ctx, t, http.MethodPost, "/v1/transactions/"+t.id+"/rollback")
+// abort ensures that an undecided transaction never commits, and returns the state of a branch. The coordinator
+// records the abort even for an unknown id. A paused cluster records nothing, and the state is then orphan.Paused.
+func (c *coordinator) abort(ctx context.Context, t transaction, branch uint32) (orphan.State, error) {
+	return c.stateOf(ctx, t, branch, http.MethodPost, "/v1/transactions/"+t.id+"/rollback")
 }
 
-func (c *coordinator) stateOf(ctx context.Context, t transaction, method, path string) (orphan.State, error) {
+func (c *coordinator) stateOf(ctx context.Context, t transaction, branch uint32, method, path string) (orphan.State, error) {
+	type listed struct{ ID string }
 	var body struct {
 		State    string
 		Restored bool
+		Branches []listed // the role "register" sees only those of its own services, so a position is not a number
 	}
 	err := c.request(ctx, t, method, path, &body)
 	var rejected *discovery.RefusedError
 	if !errors.As(err, &rejected) {
-		return orphan.StateOf(body.State, body.Restored), err
+		recorded := slices.Contains(body.Branches, listed{strconv.FormatUint(uint64(branch), 10)})
+		return orphan.StateOf(body.State, body.Restored).ForBranch(recorded), err
 	}
 	switch rejected.Reason {
 	case discovery.ReasonNotFound:

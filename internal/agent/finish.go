@@ -36,21 +36,21 @@ func (a *Agent) Cluster(ctx context.Context) (string, error) { return a.db.Clust
 
 // Confirm checks an operator's choice to end the branch b with phase. The choice is allowed if the deciding
 // database or the coordinator agrees with it, or if both leave the decision to the operator. Otherwise the
-// error wraps ErrUnconfirmed. Before it allows the rollback of an unknown transaction, Confirm has the
-// coordinator record the abort.
+// error wraps ErrUnconfirmed. Before it allows either outcome for an unknown transaction, Confirm has the
+// coordinator record the abort, so that the id cannot run again.
 //
 // If the branch names no deciding service, a database that cannot be searched for a mark causes only a warning. Every
 // SQL agent offers local commits. With an error instead, nobody could end an orphan while any such agent is down, not
 // even users who never use local commits.
 func (a *Agent) Confirm(ctx context.Context, b participant.InDoubt, phase participant.Phase) (warning string, err error) {
 	t, rollback := transaction{b.Cluster, b.Transaction}, phase == participant.PhaseRollback
-	state, err := a.coord.state(ctx, t)
+	state, err := a.coord.state(ctx, t, b.Branch)
 	check := orphanCheck{Ruling: localcommit.NoRuling}
 	if err == nil {
 		check, err = a.coord.ruling(ctx, t, state, b.DecidedBy, rollback && state == orphan.Expired)
 	}
-	if err == nil && rollback && orphan.Next(state, check.Ruling).Step == orphan.RecordAbort {
-		state, err = a.coord.abort(ctx, t)
+	if err == nil && orphan.Next(state, check.Ruling).Step == orphan.RecordAbort {
+		state, err = a.coord.abort(ctx, t, b.Branch)
 	}
 	switch ending := orphan.Next(state, check.Ruling); {
 	case err != nil:

@@ -36,7 +36,7 @@ func newMetrics() *Metrics {
 		sweepErrors: counter("sweep_errors", "Sweeps for orphaned branches that failed."),
 		orphans:     counter("orphans", "Prepared branches rolled back because their transaction had aborted."),
 		hazards: counter("hazards",
-			"Times a sweep found a prepared branch whose transaction had committed or expired. An operator must investigate."),
+			"Times a sweep found a prepared branch of a committed or expired transaction, or without a record. An operator must investigate."),
 	}
 	m.Votes("yes", "read_only", "retried")
 	for _, response := range []string{

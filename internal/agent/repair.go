@@ -57,7 +57,7 @@ func (a *Agent) settleForDiscard(ctx context.Context, b participant.InDoubt, req
 	if result, err := a.Repair(ctx, b, request); err != nil || result != outcome.Reserved {
 		return err
 	}
-	state, err := a.coord.state(ctx, transaction{b.Cluster, b.Transaction})
+	state, err := a.coord.state(ctx, transaction{b.Cluster, b.Transaction}, b.Branch)
 	if err != nil || state != orphan.Committing && state != orphan.Aborting && state != orphan.Restored { // no branch is left to settle
 		return err
 	}

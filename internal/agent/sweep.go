@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
@@ -20,7 +21,8 @@ const (
 // suspect once it is older than OrphanAfter and two sweeps have seen it. Package orphan decides how such a branch ends.
 //
 // Every instance of a service sweeps the whole database, including the branches that other instances prepared. That is
-// safe because a branch is rolled back only once its abort is recorded or its check has said no, and a rollback can be repeated.
+// safe because a branch is rolled back only once the log has both the branch and its abort, or its check has said no,
+// and because a rollback can be repeated.
 func (a *Agent) sweepForever(ctx context.Context) {
 	tick := time.NewTicker(a.settings.SweepInterval)
 	defer tick.Stop()
@@ -59,7 +61,7 @@ func (a *Agent) Sweep(ctx context.Context) error {
 			age = now.Sub(time.UnixMilli(b.SinceMs))
 		}
 		oldest = max(oldest, age)
-		key := fmt.Sprintf("%s/%d", b.Transaction, b.Branch)
+		key := keyOf(b)
 		if age >= a.settings.WarnAfter {
 			warned[key] = true
 			if !a.warned[key] {
@@ -78,6 +80,7 @@ func (a *Agent) Sweep(ctx context.Context) error {
 		}
 	}
 	a.suspect, a.warned = seen, warned
+	a.unrecorded = slices.DeleteFunc(a.unrecorded, func(key string) bool { return seen[key] == 0 })
 	a.metrics.prepared.Set(float64(len(branches)))
 	a.metrics.oldest.Set(oldest.Seconds())
 	a.metrics.sweeps.Inc()
@@ -87,7 +90,9 @@ func (a *Agent) Sweep(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// settle queries the coordinator about a suspected orphan, and rolls the branch back if its transaction has aborted.
+func keyOf(b participant.InDoubt) string { return fmt.Sprintf("%s/%d", b.Transaction, b.Branch) }
+
+// settle queries the coordinator about a suspected orphan, and rolls the branch back if package orphan says so.
 // repeated is true if the previous sweep also queried the coordinator about this branch.
 func (a *Agent) settle(ctx context.Context, b participant.InDoubt, repeated bool) error {
 	queryCtx, cancel := context.WithTimeout(ctx, databaseTimeout)
@@ -100,7 +105,7 @@ func (a *Agent) settle(ctx context.Context, b participant.InDoubt, repeated bool
 		return nil // the database is no longer bound, so the branch has ended since it was listed
 	}
 	t := transaction{cluster, b.Transaction}
-	state, err := a.coord.state(ctx, t)
+	state, err := a.coord.state(ctx, t, b.Branch)
 	if err != nil {
 		return err
 	}
@@ -110,7 +115,7 @@ func (a *Agent) settle(ctx context.Context, b participant.InDoubt, repeated bool
 	}
 	if orphan.Next(state, check.Ruling).Step == orphan.RecordAbort {
 		// "Not found" may already be stale. Only a recorded ABORT is final (the protocol's rule "Abort on record").
-		if state, err = a.coord.abort(ctx, t); err != nil {
+		if state, err = a.coord.abort(ctx, t, b.Branch); err != nil {
 			return err
 		}
 	}
@@ -119,6 +124,8 @@ func (a *Agent) settle(ctx context.Context, b participant.InDoubt, repeated bool
 		return a.rollback(ctx, cluster, b)
 	case check.Ruling != localcommit.NoRuling:
 		a.leaveToCoordinator(ctx, b, check, step == orphan.Commit, repeated)
+	case state == orphan.Unrecorded:
+		a.reportUnrecorded(ctx, b)
 	case step == orphan.Commit && b.HoldsLocks && !repeated:
 		a.requestSweep(ctx) // only the coordinator knows whether an operator has settled the branch
 	case step == orphan.Commit, step == orphan.Report:
@@ -139,6 +146,18 @@ func (a *Agent) leaveToCoordinator(ctx context.Context, b participant.InDoubt, c
 		a.metrics.hazards.Inc()
 		a.log.Error("an orphan stays prepared: see assent status", "transaction", b.Transaction, "branch", b.Branch, "cause", check.Explanation)
 	}
+}
+
+// reportUnrecorded reports a branch that the coordinator's log has lost, and has the coordinator report it too. It requests
+// only one sweep for a branch, because each request also makes the coordinator search the database for lost commits.
+func (a *Agent) reportUnrecorded(ctx context.Context, b participant.InDoubt) {
+	if key := keyOf(b); !slices.Contains(a.unrecorded, key) {
+		a.unrecorded = append(a.unrecorded, key)
+		a.requestSweep(ctx)
+	}
+	a.metrics.hazards.Inc()
+	a.log.Error("a prepared branch is missing from the coordinator's log, so its transaction may have committed: see assent recovery list",
+		"transaction", b.Transaction, "branch", b.Branch)
 }
 
 func (a *Agent) rollback(ctx context.Context, cluster string, b participant.InDoubt) error {

@@ -296,7 +296,7 @@ func TestDeadlockIsRetried(t *testing.T) {
 // coordinator returns a stand-in for a cluster in which every transaction has aborted.
 func coordinator(t *testing.T, id string) option {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		fmt.Fprintf(w, `{"cluster":%q,"state":"aborted","ruling":"none"}`, id)
+		fmt.Fprintf(w, `{"cluster":%q,"state":"aborted","branches":[{"id":"1"}],"ruling":"none"}`, id)
 	}))
 	t.Cleanup(server.Close)
 	return func(s *agent.Settings, _ *Settings) { s.Coordinator, s.OrphanAfter = server.URL, time.Nanosecond }

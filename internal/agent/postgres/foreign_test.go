@@ -18,7 +18,7 @@ import (
 func foreign(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		fmt.Fprintf(w, `{"cluster":%q,"state":"aborted","ruling":"none"}`, cluster)
+		fmt.Fprintf(w, `{"cluster":%q,"state":"aborted","branches":[{"id":"1"}],"ruling":"none"}`, cluster)
 	}))
 	t.Cleanup(srv.Close)
 	a, _ := openAgent(t, dsn, func(all *agent.Settings, _ *Settings) { all.Coordinator, all.OrphanAfter = srv.URL, time.Nanosecond })

@@ -137,7 +137,7 @@ func TestCallsForOtherDataAreRejected(t *testing.T) {
 func withCoordinator(t *testing.T, id string, states map[string]string) *fixture {
 	t.Helper()
 	coordinator := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		fmt.Fprintf(w, `{"cluster":%q,"state":%q,"ruling":"none"}`, id, states[strings.TrimPrefix(r.URL.Path, "/v1/transactions/")])
+		fmt.Fprintf(w, `{"cluster":%q,"state":%q,"branches":[{"id":"1"}],"ruling":"none"}`, id, states[strings.TrimPrefix(r.URL.Path, "/v1/transactions/")])
 	}))
 	t.Cleanup(coordinator.Close)
 	dsn, direct := newDatabase(t)

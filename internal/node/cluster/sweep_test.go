@@ -34,16 +34,16 @@ func TestOrphanSweepCoversAllShardsAndFailsOver(t *testing.T) {
 	var mu sync.Mutex
 	prepared := map[string]participant.InDoubt{foreign: {Transaction: foreign, Branch: 1, Cluster: "another"}}
 	terms := map[string]uint64{} // the term in which each branch was prepared
-	for shard := range w.shards {
-		id := driver.NewID().WithHome(shard, w.shards).String()
-		prepared[id] = participant.InDoubt{Transaction: id, Branch: 1, Cluster: first.ClusterID()}
-		terms[id] = w.leader(shard).Driver.Shard(shard).Term
-	}
+	want := []string{foreign + " " + wire.OrphanOtherCluster}
 	service := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		mu.Lock()
 		defer mu.Unlock()
 		if r.Method == http.MethodGet {
 			_ = json.NewEncoder(rw).Encode(map[string]any{"branches": slices.Collect(maps.Values(prepared))})
+			return
+		}
+		if r.URL.Path == "/prepare" {
+			fmt.Fprint(rw, `{"vote":"no"}`)
 			return
 		}
 		var c struct {
@@ -55,20 +55,34 @@ func TestOrphanSweepCoversAllShardsAndFailsOver(t *testing.T) {
 		if err := json.NewDecoder(r.Body).Decode(&c); err != nil || c.Phase != "rollback" || c.Term < terms[c.Transaction.String()] || c.Shard != c.Transaction.Shard(w.shards) {
 			t.Errorf("call = %+v, %v; want a rollback from the home shard in a current term", c, err)
 		}
-		got, err := repeated(t, func(ctx context.Context) (wire.Transaction, error) {
-			return first.Transaction(ctx, c.Transaction.String())
-		})
-		if err != nil || got.State != "aborted" {
-			t.Errorf("rolled back before the abort was on record: %s, %v", got.State, err)
-		}
 		delete(prepared, c.Transaction.String())
 	}))
 	defer service.Close()
 	if _, err := repeated(t, func(ctx context.Context) (wire.Service, error) {
-		return first.PutService(ctx, wire.ServiceSpec{Name: "bank", PrepareURL: service.URL, CommitURL: service.URL, RollbackURL: service.URL, InDoubtURL: service.URL})
+		return first.PutService(ctx, wire.ServiceSpec{Name: "bank", PrepareURL: service.URL + "/prepare", CommitURL: service.URL, RollbackURL: service.URL, InDoubtURL: service.URL})
 	}); err != nil {
 		t.Fatal(err)
 	}
+	// Each shard gets an orphan of an aborted transaction, and one that its log has no record of.
+	var unrecorded []string
+	for shard := range w.shards {
+		aborted, unknown := driver.NewID().WithHome(shard, w.shards).String(), driver.NewID().WithHome(shard, w.shards).String()
+		operations := []wire.Operation{{Service: "bank", Payload: []byte("1")}}
+		if got, err := repeated(t, func(ctx context.Context) (wire.Transaction, error) {
+			return first.Submit(ctx, wire.Submission{ID: aborted, Operations: operations, Wait: wire.WaitCompleted})
+		}); err != nil || got.State != wire.TxnAborted {
+			t.Fatalf("the transaction is %s, %v", got.State, err)
+		}
+		term := w.leader(shard).Driver.Shard(shard).Term
+		mu.Lock()
+		for _, id := range []string{aborted, unknown} {
+			prepared[id], terms[id] = participant.InDoubt{Transaction: id, Branch: 1, Cluster: first.ClusterID()}, term
+		}
+		mu.Unlock()
+		unrecorded, want = append(unrecorded, unknown), append(want, unknown+" "+wire.OrphanUnrecorded)
+	}
+	slices.Sort(want)
+	first.RequestSweep(t.Context(), "bank")
 	reportedOnce := func() bool {
 		all, err := w.other(w.leader(0)).Vitals(t.Context())
 		var found []string
@@ -79,11 +93,17 @@ func TestOrphanSweepCoversAllShardsAndFailsOver(t *testing.T) {
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		return err == nil && len(prepared) == 1 && slices.Equal(found, []string{foreign + " " + wire.OrphanOtherCluster})
+		return err == nil && len(prepared) == len(want) && slices.Equal(found, want)
 	}
-	w.await("our orphans are rolled back, and the other is reported", reportedOnce)
+	w.await("the aborted orphans are rolled back, and the others are reported", reportedOnce)
+	for _, id := range unrecorded {
+		got, err := repeated(t, func(ctx context.Context) (wire.Transaction, error) { return first.Transaction(ctx, id) })
+		if err != nil || got.State != wire.TxnAborted {
+			t.Errorf("the abort of an unknown id is not on record: %s, %v", got.State, err)
+		}
+	}
 	w.leader(0).stop()
-	w.await("the next leader reports it", reportedOnce)
+	w.await("the next leader reports them", reportedOnce)
 }
 
 // The old cluster may have committed a transaction that began after the backup, so its branch is

@@ -10,6 +10,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/node/replog"
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/test/support/testkit"
@@ -53,7 +54,9 @@ func TestGrownClusterKeepsItsLabel(t *testing.T) {
 		_, err := n.d.WakeAt(ctx, 2, "a", true)
 		testkit.NoError(t, err)
 		wantLabel("a probe", rm.Status, 1)
-		_, err = n.d.EndOrphan(ctx, wire.ListedBranch{Service: "a", Generation: n.d.Endpoint("a").Generation, Transaction: idWithHome(1), Branch: 1})
+		_, err = n.d.EndOrphan(ctx, wire.ListedBranch{
+			Service: "a", Generation: n.d.Endpoint("a").Generation, Transaction: idWithHome(1), Branch: 1, Ruling: localcommit.MustRollBack,
+		})
 		testkit.NoError(t, err)
 		wantLabel("an orphan", rm.Rollback, 1)
 		_, err = n.d.VerifyService(ctx, "a")

@@ -23,6 +23,9 @@ var orphanCauses = map[string]struct{ text, when, advice string }{
 	wire.OrphanCommitted: {text: "belongs to a committed transaction."},
 	wire.OrphanExpired:   {text: "belongs to a transaction whose outcome is no longer known."},
 	wire.OrphanRestored:  {text: "belongs to a restored transaction that the old cluster may have committed."},
+	wire.OrphanUnrecorded: {
+		text: "is missing from the log, so the data directory may be an older copy. Its transaction may have committed.",
+	},
 	wire.OrphanOtherCluster: {
 		"was prepared by another cluster.", "Another cluster prepared it",
 		"Get the outcome from that cluster. If that cluster is gone, compare the data and commit or roll back the branch at the service.",

@@ -67,6 +67,7 @@ func only(t wire.Transaction) change { return func(e *wire.RecoveryEntry) { e.Tr
 func TestAdvice(t *testing.T) {
 	forgotten, refused, doubted := restoredAbort(reason.Restored), restoredAbort(reason.CheckRefused), restoredAbort(reason.VotedNo)
 	keyed := func(e *wire.RecoveryEntry) { e.Transaction.IdempotencyKey = "k" }
+	lacksStock := only(wire.Transaction{State: "aborted", Branches: []wire.Branch{{Service: "payments"}}})
 	for name, c := range map[string]struct {
 		entry *wire.RecoveryEntry
 		want  wire.RecoveryAction
@@ -91,6 +92,12 @@ func TestAdvice(t *testing.T) {
 		"reserved, rolled back unseen":    {order("cleaned_up prepared", only(wire.Transaction{State: "aborted"})), wire.ActionCompare, "rows at shop"},
 		"reserved, expired, marked":       {order("committed prepared", only(wire.Transaction{})), wire.ActionCommit, "at payments"},
 		"reserved, expired, mark too old": {order("cleaned_up prepared", only(wire.Transaction{})), wire.ActionCompare, "rows at shop"},
+
+		"unrecorded, with its transaction": {order("- prepared", only(wire.Transaction{State: "aborted"})), wire.ActionCompare, "not known"},
+		"unrecorded, the other committed":  {order("- committed prepared", lacksStock), wire.ActionCommit, "at stock"},
+		"unrecorded, the other lacks it":   {order("- rolled_back prepared", lacksStock), wire.ActionCompare, "not known"},
+		"unrecorded, the other cleaned up": {order("- cleaned_up prepared", lacksStock), wire.ActionCompare, "not known"},
+		"unrecorded, and since committed":  {order("- committed committed", lacksStock), wire.ActionCompare, "not know all of its branches"},
 
 		"reserved, the shop deleted":   {order("unverifiable prepared prepared"), wire.ActionCompare, "commit t --reason TEXT assent recovery cancel t --reason"},
 		"paid, the shop deleted":       {order("unverifiable committed committed"), wire.ActionCompare, "at shop"},

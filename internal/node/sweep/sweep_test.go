@@ -34,15 +34,16 @@ type world struct {
 	states   map[string]string // by transaction: a state, "expired" or "unreachable"; absent: unknown
 	owner    string            // of the first branch of every known transaction
 
-	cleanup         cleanup.Failure
-	listErr, endErr error
-	endless         bool   // every page has a next one
-	sticky          bool   // rollbacks are acknowledged and change nothing
-	onLookup        func() // runs before a transaction is looked up
-	onCheck         func(wire.OrphanQuery) (wire.OrphanCheck, error)
+	cleanup                   cleanup.Failure
+	listErr, endErr, abortErr error
+	endless                   bool   // every page has a next one
+	sticky                    bool   // rollbacks are acknowledged and change nothing
+	onLookup                  func() // runs before a transaction is looked up
+	onCheck                   func(wire.OrphanQuery) (wire.OrphanCheck, error)
 
-	lists []time.Time // of first pages
-	ended int
+	lists   []time.Time // of first pages
+	ended   int
+	aborted []string // the ids whose abort has been recorded
 }
 
 // start runs a Sweeper over one service, "bank", after edit has set up the world.
@@ -118,6 +119,15 @@ func (w *world) CheckOrphan(_ context.Context, q wire.OrphanQuery) (wire.OrphanC
 	return wire.OrphanCheck{Ruling: localcommit.NoRuling}, nil
 }
 
+func (w *world) RecordAbort(_ context.Context, id string) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.abortErr == nil {
+		w.aborted = append(w.aborted, id)
+	}
+	return w.abortErr
+}
+
 func (w *world) EndOrphan(_ context.Context, b wire.ListedBranch) (bool, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -149,7 +159,7 @@ func TestOnlyAbandonedBranchesAreRolledBack(t *testing.T) {
 		{ours, "committing", "bank", 0, ""},
 		{ours, "aborting", "bank", 0, ""},
 		{ours, "aborted", "bank", 1, ""},
-		{ours, "unknown", "", 1, ""},
+		{ours, "unknown", "", 0, wire.OrphanUnrecorded},
 		{ours, "aborted", "shop", 0, wire.OrphanOtherService},
 		{ours, "committed", "bank", 0, wire.OrphanCommitted},
 		{ours, "expired", "", 0, wire.OrphanExpired},
@@ -168,9 +178,54 @@ func TestOnlyAbandonedBranchesAreRolledBack(t *testing.T) {
 				if got := causes(s); w.ended != c.ended || got != c.cause || len(s.Report().Errors) > 0 {
 					t.Errorf("%+v: %d rollbacks, %+v", c, w.ended, s.Report())
 				}
+				if (len(w.aborted) > 0) != (c.cluster == ours && c.state == "unknown") {
+					t.Errorf("%+v: recorded the aborts %v", c, w.aborted)
+				}
 			})
 		})
 	}
+}
+
+func TestBranchThatItsTransactionLacksIsReported(t *testing.T) {
+	for _, state := range []string{"active", "preparing", "committing", "aborting", "aborted"} {
+		bubble.Test(t, func(t *testing.T) {
+			w, s := start(t, func(w *world) {
+				w.add(ours, state)
+				w.prepared[0].Branch = 2
+			})
+			w.after(oneSweep, func() {
+				if w.ended != 0 || len(w.aborted) > 0 || causes(s) != wire.OrphanUnrecorded {
+					t.Errorf("%s: %d rollbacks, the aborts %v, %+v", state, w.ended, w.aborted, s.Report())
+				}
+				w.prepared = nil
+			})
+			w.after(firstBackoff+oneSweep, func() {
+				if causes(s) != "" {
+					t.Errorf("%s: after the branch has ended: %+v", state, s.Report())
+				}
+			})
+		})
+	}
+}
+
+func TestAbortOfAnUnknownIDIsRetried(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		w, s := start(t, func(w *world) {
+			w.add(ours, "unknown")
+			w.abortErr = errors.New("no leader")
+		})
+		w.after(oneSweep, func() {
+			if causes(s) != wire.OrphanUnrecorded || s.Report().Orphans[0].Error != "no leader" {
+				t.Errorf("report = %+v, want an unrecorded orphan with the error", s.Report())
+			}
+			w.abortErr = nil
+		})
+		w.after(firstBackoff+oneSweep, func() {
+			if len(w.aborted) != 1 || w.ended != 0 || causes(s) != wire.OrphanUnrecorded {
+				t.Errorf("after the retry: the aborts %v, %d rollbacks, %+v", w.aborted, w.ended, s.Report())
+			}
+		})
+	})
 }
 
 func TestBranchEndingDuringSweepIsNotAnOrphan(t *testing.T) {

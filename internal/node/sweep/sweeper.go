@@ -126,9 +126,10 @@ func (s *Sweeper) finish(e *entry, orphans []wire.Orphan, complete bool, err err
 	default:
 		e.failure.Error = rm.Printable(err.Error(), rm.MaxReasonBytes)
 	}
-	// Another service's branch is usually gone once that service has been swept.
+	// Another service's branch is usually gone once that service has been swept. An unrecorded branch is gone once the client
+	// of an open transaction has repeated the lost step.
 	transient := func(o wire.Orphan) bool {
-		return o.Error != "" || o.Cause == wire.OrphanOtherService || o.Cause == wire.OrphanMarkOpen
+		return o.Error != "" || o.Cause == wire.OrphanOtherService || o.Cause == wire.OrphanMarkOpen || o.Cause == wire.OrphanUnrecorded
 	}
 	if err != nil || e.disabled.Count+e.unsafe.Count > 0 || slices.ContainsFunc(orphans, transient) {
 		e.backoff = backoff.Of(firstBackoff, interval).Next(e.backoff)

@@ -3,6 +3,7 @@
 //
 //	state          needs a ruling   a sweep             an operator may
 //	unknown        yes              records the abort   (first has the abort recorded)
+//	unrecorded     yes              reports             commit or roll back
 //	aborted        yes              rolls back          roll back
 //	expired        yes              reports             commit or roll back
 //	restored       yes              reports             commit or roll back
@@ -11,6 +12,10 @@
 //	aborting       no               leaves it           roll back
 //	any other      no               leaves it           do neither
 //
+// A branch is unrecorded if its transaction has aborted, and the record of that transaction lacks the branch. That is what
+// an unknown id becomes once its abort is recorded. By the protocol's rule "Record first", no branch is prepared before the
+// log has it. So the log has lost records, as when a volume returns to a snapshot, and one of them may have been a COMMIT.
+//
 // A ruling of the deciding database replaces the state's row:
 //
 //	commit                          commits             commit
@@ -18,9 +23,8 @@
 //	lost                            reports             cancel, with the audited request of package recovery
 //	any other                       reports             do neither
 //
-// The table knows only the transaction. A sweep reports a branch instead of ending it if the branch itself gives a reason:
-// it belongs to another service, an operator has handled it, or it has lost its locks. Only a node has those facts, so an
-// agent leaves every commit to the node's sweep.
+// A sweep also reports a branch instead of ending it if it belongs to another service, an operator has handled it, or it has
+// lost its locks. Only a node has those facts, so an agent leaves every commit to the node's sweep.
 package orphan
 
 import (
@@ -33,7 +37,8 @@ type State string
 
 // The states that the table names.
 const (
-	Unknown    State = "unknown" // there is no record, and the id may still begin
+	Unknown    State = "unknown"    // there is no record, and the id may still begin
+	Unrecorded State = "unrecorded" // aborted by a log that has lost the branch, and perhaps a commit
 	Expired    State = "expired"
 	Restored   State = "restored" // aborted, but the cluster that a restore has replaced may have committed it
 	Paused     State = "held"     // the cluster records no abort until an operator releases it
@@ -48,6 +53,15 @@ func StateOf[S ~string](state S, restored bool) State {
 	s := State(state)
 	if restored && (s == Aborting || s == Aborted) {
 		return Restored
+	}
+	return s
+}
+
+// ForBranch returns the state that applies to one prepared branch of a transaction in state s. recorded says whether the
+// transaction's record has that branch.
+func (s State) ForBranch(recorded bool) State {
+	if s == Aborted && !recorded {
+		return Unrecorded
 	}
 	return s
 }
@@ -81,6 +95,7 @@ var byState = map[State]struct {
 	Ending
 }{
 	Unknown:    {true, Ending{Step: RecordAbort}},
+	Unrecorded: {true, Ending{Step: Report, MayCommit: true, MayRollBack: true}},
 	Aborted:    {true, Ending{Step: RollBack, MayRollBack: true}},
 	Expired:    {true, Ending{Step: Report, MayCommit: true, MayRollBack: true}},
 	Restored:   {true, Ending{Step: Report, MayCommit: true, MayRollBack: true}},

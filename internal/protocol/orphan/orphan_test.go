@@ -7,7 +7,9 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 )
 
-var states = []State{Unknown, Expired, Restored, Paused, Committing, Committed, Aborting, Aborted, "active", "preparing", "of a later version"}
+var states = []State{
+	Unknown, Unrecorded, Expired, Restored, Paused, Committing, Committed, Aborting, Aborted, "active", "preparing", "of a later version",
+}
 
 func TestNothingContradictsARuling(t *testing.T) {
 	for ruling, want := range map[localcommit.Ruling]Step{
@@ -31,9 +33,17 @@ func TestOnlyARecordedOutcomeLetsASweepEndABranch(t *testing.T) {
 	}
 }
 
+func TestSweepRollsBackAnUnrecordedBranchOnlyOnARuling(t *testing.T) {
+	for _, s := range states {
+		if Next(s.ForBranch(false), localcommit.NoRuling).Step == RollBack || s.ForBranch(true) != s {
+			t.Errorf("state %q becomes %q without the branch, and %q with it", s, s.ForBranch(false), s.ForBranch(true))
+		}
+	}
+}
+
 func TestOperatorChoosesOnlyIfTheOutcomeIsLost(t *testing.T) {
 	for _, s := range states {
-		e, lost := Next(s, localcommit.NoRuling), s == Expired || s == Restored
+		e, lost := Next(s, localcommit.NoRuling), s == Unrecorded || s == Expired || s == Restored
 		if e.MayCommit != (lost || s == Committing || s == Committed) || e.MayRollBack != (lost || s == Aborting || s == Aborted) {
 			t.Errorf("state %q allows %+v", s, e)
 		}

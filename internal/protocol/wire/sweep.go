@@ -24,6 +24,7 @@ type Orphan struct {
 const (
 	OrphanCommitted      = "committed"       // its transaction has committed
 	OrphanExpired        = "expired"         // the outcome of its transaction is no longer known
+	OrphanUnrecorded     = "unrecorded"      // this cluster prepared it, but the log has lost its record
 	OrphanOtherCluster   = "other_cluster"   // another cluster prepared it
 	OrphanUnnamedCluster = "unnamed_cluster" // the listing does not say which cluster prepared it
 	OrphanOtherService   = "other_service"   // its transaction has aborted, but records it as another service's

@@ -36,13 +36,13 @@ type orphanPath struct {
 }
 
 var orphanPaths = []orphanPath{
-	{name: "finish --commit", named: "C-----", unnamed: "C-----", end: finishes(commit)},
+	{name: "finish --commit", named: "C-----", unnamed: "CCCCCC", end: finishes(commit)},
 	{name: "finish --rollback", named: "-RR---", unnamed: "-RRRRR", end: finishes(rollback)},
 	{name: "rebind", named: "CRR---", unnamed: "------", rebinds: true, end: rebinds("")},
 	{name: "rebind --commit", named: "C-----", unnamed: "CCCCCC", rebinds: true, end: rebinds(commit)},
 	{name: "rebind --rollback", named: "-RR---", unnamed: "-RRRRR", rebinds: true, end: rebinds(rollback)},
-	{name: "the agents' sweep", named: "-RR---", unnamed: "-RRRRR", end: agentSweeps},
-	{name: "the node's sweep", named: "CRR---", unnamed: "-RRRRR", end: nodeSweeps}, // last, because it goes on sweeping
+	{name: "the agents' sweep", named: "-RR---", unnamed: "------", end: agentSweeps},
+	{name: "the node's sweep", named: "CRR---", unnamed: "------", end: nodeSweeps}, // last, because it goes on sweeping
 }
 
 // site is a real coordinator that knows none of the orphans. The service shop decides them, or else down, which is silent.
@@ -255,6 +255,9 @@ func nodeSweeps(s *site, orphans []orphan) {
 	}
 	for _, o := range orphans {
 		want := map[string]string{"yes": "commit", "open": "wait", "cleaned up": "compare", "silent": "wait"}[o.mark]
+		if o.DecidedBy == "" && o.mark != "yes" { // only a committed mark says anything about such a branch
+			want = "compare"
+		}
 		if got := advised[o.Transaction]; o.want == participant.OutcomePrepared && got != want {
 			s.t.Errorf("%s: the recovery list advises %q, want %q", o.name, got, want)
 		}
