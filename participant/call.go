@@ -87,6 +87,8 @@ type Call struct {
 	action *Action         // the Participant's definition of Action
 	result json.RawMessage // undo: the result of the do, if the coordinator has seen it
 
+	firstBeganMs uint64 // execute over HTTP: see ageOf
+
 	reservation *reservation      // see AsReservation
 	verify      *evidence.Request // in a status call; may be nil
 	repair      *outcome.Repair   // likewise

@@ -49,6 +49,8 @@ func parseCall(body []byte, maxOperations int) (*Call, error) {
 		Execution string `json:"execution"`
 		Opened    bool   `json:"opened"`
 
+		FirstBeganMs uint64 `json:"first_began_ms"`
+
 		VerifiedRun string            `json:"verified_run"`
 		Verify      *evidence.Request `json:"verify"`
 		Repair      *outcome.Repair   `json:"repair"`
@@ -84,7 +86,7 @@ func parseCall(body []byte, maxOperations int) (*Call, error) {
 		if w.First == nil {
 			return nil, errors.New("first: missing")
 		}
-		c.First, c.Opened = *w.First, w.Opened
+		c.First, c.Opened, c.firstBeganMs = *w.First, w.Opened, w.FirstBeganMs
 	case PhaseStatus:
 		c.verify, c.repair = w.Verify, w.Repair
 		return c, checkEvidenceRequest(w.Verify)

@@ -2,6 +2,7 @@ package sqlagent
 
 import (
 	"database/sql"
+	"errors"
 	"fmt"
 	"time"
 
@@ -22,13 +23,16 @@ type Sessions struct {
 
 	Isolation        string        `group:"database" enum:"auto,serializable,repeatable read,read committed" default:"auto" help:"Isolation level for branches that run entirely during prepare: serializable, repeatable read or read committed. auto is read committed if only declared operations are accepted, and otherwise serializable. A branch that executes before prepare uses read committed."`
 	MaxConnections   int           `group:"database" default:"32" help:"Maximum number of database connections for branches; at least 2 on PostgreSQL, and 4 on MySQL."`
-	MaxOpenBranches  int           `group:"database" default:"0" help:"Maximum number of concurrent branches that execute before prepare, each on its own connection; at most half of --max-connections (default: half)."`
+	MaxOpenBranches  int           `group:"database" default:"0" help:"Maximum number of concurrent branches that execute before prepare, each on its own connection; at most half of --max-connections. The default is half, and lets the oldest transaction exceed that on a spare connection."`
 	OpenIdle         time.Duration `group:"database" default:"30s" help:"Idle time after which an open branch is rolled back; keep it above the idle timeout of interactive transactions."`
 	StatementTimeout time.Duration `group:"database" default:"2s" help:"Maximum duration of one statement, after which the branch votes no."`
 
+	AllowSpareBranches   bool `group:"database" help:"Let the oldest transaction use a spare connection on MySQL and behind a pooler too. A pooler or proxy must have --max-connections server sessions for this agent."`
 	AllowRecreatedTables bool `group:"database" help:"Keep serving branches after Assent's tables were dropped and created again. Only for tests, or to start over after the table of holds was lost: a restore that is still loading looks the same."`
 
 	ExpiryInterval time.Duration `kong:"-" json:"-"` // for tests: paces all periodic reads of the holds; 0 is the default
+
+	defaultBranchLimit bool // WithDefaults has chosen MaxOpenBranches, which spare branches may therefore exceed
 }
 
 // minOpenIdle is long enough for the gap between consecutive calls of one transaction.
@@ -42,6 +46,8 @@ func (s *Sessions) Check(dialect Dialect) error {
 	case s.MaxOpenBranches < 0 || s.MaxOpenBranches > half:
 		return fmt.Errorf("--max-open-branches is %d: use 1 to %d, half of --max-connections, or 0 for that half; "+
 			"the other half prepares and ends branches", s.MaxOpenBranches, half)
+	case s.AllowSpareBranches && s.MaxOpenBranches > 0:
+		return errors.New("--allow-spare-branches would exceed --max-open-branches: remove one of them")
 	case s.MaxHolds < 0:
 		return fmt.Errorf("--max-holds is %d: use a positive number, or 0 for no limit", s.MaxHolds)
 	case s.OpenIdle < minOpenIdle:
@@ -64,6 +70,7 @@ func (s *Sessions) WithDefaults() Sessions {
 	}
 	// An open branch holds a connection, and another must remain for the calls that finish branches.
 	c.MaxConnections = min(max(c.MaxConnections, 2), 10_000)
+	c.defaultBranchLimit = c.defaultBranchLimit || c.MaxOpenBranches <= 0
 	if half := c.MaxConnections / 2; c.MaxOpenBranches <= 0 || c.MaxOpenBranches > half {
 		c.MaxOpenBranches = half
 	}

@@ -118,7 +118,7 @@ func (p *Participant) execute(ctx context.Context, c *rm.Call) rm.Result {
 	}
 	call := translateWork(c, participant.PhaseExecute)
 	call.First, call.Opened = int(c.First), c.Opened
-	x, err := r.Execute(ctx, call)
+	x, err := r.Execute(agentlink.WithFirstBegan(ctx, c.FirstBeganMs), call)
 	switch {
 	case err != nil:
 		return p.failed(call, err)

@@ -62,6 +62,10 @@ func appendCall(dst []byte, c *rm.Call) []byte {
 	if c.Phase == rm.Execute {
 		dst = append(dst, `,"first":`...)
 		dst = strconv.AppendUint(dst, uint64(c.First), 10)
+		if c.FirstBeganMs != 0 {
+			dst = append(dst, `,"first_began_ms":`...)
+			dst = strconv.AppendUint(dst, c.FirstBeganMs, 10)
+		}
 		if c.Opened {
 			dst = append(dst, `,"opened":true`...)
 		}
