@@ -565,6 +565,15 @@ groups:
           summary: "Requests are being rejected with {{ $labels.reason }}"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoverloaded
 
+      # A stall often ends after 30 s, when the agents roll back their idle branches.
+      - alert: AssentBranchLimit
+        expr: max by (job, cluster, service) (assent_service_branch_limit_stalled) > 0
+        for: 15s
+        labels: {severity: warning, finding: branch_limit}
+        annotations:
+          summary: "{{ $labels.service }} is at its limit of open branches, and transactions stall"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentbranchlimit
+
       - alert: AssentKeyQueueLong
         expr: max by (job, cluster) (assent_lock_longest_queue) >= 100
         for: 5m

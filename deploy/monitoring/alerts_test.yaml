@@ -761,6 +761,21 @@ tests:
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoverloaded
       - {alertname: AssentOverloaded, eval_time: 9m, exp_alerts: []}
 
+  - name: an agent stalls at its limit of open branches; at b that ends at once
+    interval: 1m
+    input_series:
+      - {series: 'assent_service_branch_limit_stalled{cluster="a", instance="a1", service="stock"}', values: 1x2 0}
+      - {series: 'assent_service_branch_limit_stalled{cluster="b", instance="b1", service="stock"}', values: 0 0 1 0}
+    alert_rule_test:
+      - alertname: AssentBranchLimit
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: branch_limit, severity: warning, service: stock}
+            exp_annotations:
+              summary: "stock is at its limit of open branches, and transactions stall"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentbranchlimit
+      - {alertname: AssentBranchLimit, eval_time: 3m, exp_alerts: []}
+
   - name: replicas report the same queue
     interval: 1m
     input_series:

@@ -118,9 +118,10 @@ func TestInvalidFlagsAreRejected(t *testing.T) {
 		t.Fatal(err)
 	}
 	for want, edit := range map[string]func(*Settings){
-		"whole seconds":       func(s *Settings) { s.LockTimeout = 1500 * time.Millisecond },
-		"use 4 or more":       func(s *Settings) { s.MaxConnections = 3 },
-		"--max-open-branches": func(s *Settings) { s.MaxOpenBranches = 5 },
+		"whole seconds":          func(s *Settings) { s.LockTimeout = 1500 * time.Millisecond },
+		"use 4 or more":          func(s *Settings) { s.MaxConnections = 3 },
+		"--allow-spare-branches": func(s *Settings) { s.AllowSpareBranches, s.MaxOpenBranches = true, 1 },
+		"--max-open-branches":    func(s *Settings) { s.MaxOpenBranches = 5 },
 	} {
 		s := validSettings("app@/bank")
 		edit(s)

@@ -39,6 +39,7 @@ var serviceKinds = map[findings.Kind]string{
 	findings.BrokerUnconfirmed: "Broker unconfirmed",
 	findings.CleanupHeld:       "Clean-up held",
 	findings.CheckFailing:      "Checks failing",
+	findings.BranchLimit:       "At branch limit",
 	findings.AgentDown:         "Agent down",
 	findings.Orphan:            "Has orphans",
 	findings.CommitsLost:       "Commits lost",

@@ -54,6 +54,11 @@ func (d *Driver) addHealth(u *wire.ShardServiceStatus, sh *shard.Shard, at uint3
 	}
 	u.Health.Outbox, _ = sh.State().OutboxSize(service)
 	u.Health.Cleanup = d.runners[at].heldCleanup(service)
+	limit := sh.BranchLimit(service, d.now().MonoUs)
+	u.Health.BranchLimit = wire.BranchLimit{
+		FirstRejected: unixMs(limit.FirstRejectedMs), LastRejected: unixMs(limit.LastRejectedMs),
+		Opened: unixMs(limit.OpenedMs), GaveUp: limit.GaveUp,
+	}
 }
 
 func conflictsOf(c *shard.Conflicts, h *shard.Health) wire.Conflicts {

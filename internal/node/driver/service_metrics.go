@@ -48,6 +48,9 @@ var (
 	descInstanceAge = serviceDesc("failing_instance_seconds",
 		"How long calls to the service's longest-failing instance have been failing; 0 if there is none.")
 
+	descBranchLimit = serviceDesc("branch_limit_stalled",
+		"1 while the service's limit on open branches stalls transactions, or has made ten give up in the last minute; else 0.")
+
 	descCleanupAge = serviceDesc("cleanup_held_seconds",
 		"How far an old transaction holds the service's watermark behind its shard's; 0 if none does.")
 	descCleanupRecords = serviceDesc("cleanup_held_records", "Estimated records that the service keeps because its watermark is held.")
@@ -98,6 +101,7 @@ func (serviceCollector) Describe(ch chan<- *prometheus.Desc) {
 	} {
 		ch <- d
 	}
+	ch <- descBranchLimit
 	ch <- descCleanupAge
 	ch <- descCleanupRecords
 	ch <- descPreparesFailing
@@ -150,7 +154,7 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 			unlisted[s.Name].IsZero() &&
 			lost[s.Name]+split[s.Name]+unsafe[s.Name]+exposed[s.Name]+incidents[s.Name]+overdue[s.Name]+starved[s.Name] == 0 &&
 			rowless[s.Name]+s.Health.Recent.UnsentValidations == 0 && !s.OperationsPending && !s.BrokerUnconfirmed &&
-			n.instanceFailingSince(s.Name).IsZero() && uncleaned[s.Name].IsZero()
+			n.instanceFailingSince(s.Name).IsZero() && uncleaned[s.Name].IsZero() && !s.Health.BranchLimit.Stalls()
 	}
 	if len(services) > maxShownServices {
 		services = slices.DeleteFunc(services, healthy)
@@ -195,6 +199,7 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 		gauge(descUnsentValidations, float64(h.Recent.UnsentValidations))
 		gauge(descPending, oneIf(s.OperationsPending))
 		gauge(descBroker, oneIf(s.BrokerUnconfirmed))
+		gauge(descBranchLimit, oneIf(h.BranchLimit.Stalls()))
 		gauge(descOrphans, float64(swept.Counts[s.Name]))
 		gauge(descDisabled, float64(disabled[s.Name]))
 		gauge(descUnsafe, float64(unsafe[s.Name]))

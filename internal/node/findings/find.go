@@ -21,6 +21,7 @@ func (s *Snapshot) find() []Finding {
 	all = append(all, s.databaseProblems()...)
 	all = append(all, s.operationsFiles()...)
 	all = append(all, s.zoneFindings()...)
+	all = append(all, s.branchLimits()...)
 	all = slices.Concat(all, s.localCommitsOff(), s.nodesCannotCall())
 	all = s.withImpairedNodes(all)
 	slices.SortStableFunc(all, func(a, b Finding) int {

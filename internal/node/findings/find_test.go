@@ -567,6 +567,13 @@ var cases = []struct {
 	{"operations stay pending", "warning operations_pending a", "Version 2", func(w *world) { w.pendingOperations(time.Hour) }},
 	{"no keys", "notice no_keys a", "one at a time", func(w *world) { w.vitals[1].NoKeys = map[string]int{"a": 1} }},
 	{"no keys explain a queue", "warning no_keys a", "1 transaction is waiting now", func(w *world) { w.vitals[1].NoKeys = map[string]int{"a": 1}; w.queue("a", "", "h", "t") }},
+	{"a burst reaches the branch limit", "", "", func(w *world) {
+		w.a.Health.BranchLimit = wire.BranchLimit{FirstRejected: ago(4 * time.Second), LastRejected: ago(0)}
+	}},
+	{"no branch opens", "warning branch_limit a", "at its limit of open branches for 20 s", func(w *world) {
+		w.a.Health.BranchLimit = wire.BranchLimit{FirstRejected: ago(20 * time.Second), LastRejected: ago(0)}
+	}},
+	{"transactions give up on a branch", "warning branch_limit a", "at least 10 transactions", func(w *world) { w.a.Health.BranchLimit.GaveUp = 10 }},
 	{"longer queue first", "warning key_queue b, warning key_queue a", "for k of b", func(w *world) { w.queue("a", "k", "h", "t"); w.queue("b", "k", "h", "u", "v") }},
 	{"unprotected", "warning unprotected", "n2 can be reached", func(w *world) { w.cluster.Members[1].Protection = wire.ProtectionNone }},
 	{"a list hangs", "critical service_silent a, warning incomplete", "on waits is incomplete", func(w *world) { w.silent(time.Hour); w.hangs = true }},

@@ -70,11 +70,10 @@ const (
 
 // serviceKinds are the kinds whose subject is a service.
 var serviceKinds = []Kind{
-	CallsConflicting, WriteOvertaken,
 	ServiceSilent, ServiceRefusing, Hazard, UndoStuck, NotDelivered, MessageFailing, OutboxFilling, BrokerUnconfirmed, CheckFailing,
 	CheckStarved, CleanupHeld, AgentDown, Orphan, CommitsLost, ServiceSplit, SweepFailing, CleanupFailing, InstanceFailing,
 	OperationsPending, OperationDisabled, OperationUnsafe, OperationExposed, RowDisturbed, HoldOverdue, HoldRowMissing, KeyQueue, NoKeys,
-	LocalCommitsOff, PreparesFailing, RateLimited,
+	LocalCommitsOff, PreparesFailing, RateLimited, CallsConflicting, WriteOvertaken, BranchLimit,
 }
 
 // scope uses only what the API shows of a finding, so that assent status can arrange the findings of an older node.

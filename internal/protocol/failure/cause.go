@@ -29,6 +29,7 @@ const (
 	BadCertificate  Cause = "BAD_CERTIFICATE"  // this node rejected the service's certificate
 	NotFound        Cause = "NOT_FOUND"        // the response had the status 404
 	LockConflict    Cause = "LOCK_CONFLICT"    // other transactions block the call, which is no fault of the service
+	BranchLimit     Cause = "BRANCH_LIMIT"     // the service has as many open branches as it allows, which is no fault either
 	VoteOverdue     Cause = "VOTE_OVERDUE"     // a prepare outlasted its transaction's timeout
 	OutcomeRequired Cause = "OUTCOME_REQUIRED" // the response lacks the outcome that the registration requires
 	BodyUndescribed Cause = "BODY_UNDESCRIBED" // the body matches none that the action describes

@@ -43,6 +43,7 @@ func firstMatch[T any](rules []textRule[T], text string) (none T) {
 // responseRules has the causes that agents and SDKs report in words.
 var responseRules = []textRule[failure.Cause]{
 	{failure.RecordExpired, []string{"its id is below forgotten_below"}},
+	{failure.BranchLimit, []string{" branches are open"}},
 	{failure.LockConflict, []string{
 		"a lock was not granted in time", "another database session has locked a row", "the work conflicts with other transactions",
 		"the database was busy", "the application's local transaction is still open",
@@ -141,7 +142,7 @@ var safePhrases = regexp.MustCompile(`^status \d{3}\b|^not sent|^answer to (prep
 	`(answer|connection)|connection was closed|timeout|\bEOF\b|\bTLS\b|unknown authority|certificate has expired|` +
 	`the service is unavailable|may be from another program|still prepared|over the limit|has no credential|its id is below forgotten_below|` +
 	`instances use different database servers|server changed during the comparison|history has a gap|` + LocalStillOpen + `|` +
-	`^` + StatusNotFound + `|a lock conflict|redirects are not followed|` + unacceptedSuccesses + `|` +
+	`^` + StatusNotFound + `|a lock conflict|branches are open|redirects are not followed|` + unacceptedSuccesses + `|` +
 	`^gRPC status \d+( \([A-Z_]+\))?|` + CodeUnlisted + `|` + Unencodable + `|` + NotGRPC)
 
 // unacceptedSuccesses matches the reasons why a response with a successful status did not count. The service's own log

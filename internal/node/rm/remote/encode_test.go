@@ -40,8 +40,8 @@ func TestCallBodiesMatchTheWireFormat(t *testing.T) {
 	if got := string(appendCall(nil, x)); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
-	x.First, x.Execution, x.Opened = 0, "", true
-	want = head + "execute" + mid + `,"shard":0,"shards":1,"first":0,"opened":true,"operations":[{"payload":{"amount":5}},{"payload":"x"}],"count":2,"digest":"` + digest + `"}`
+	x.First, x.Execution, x.Opened, x.FirstBeganMs = 0, "", true, 1751012380672
+	want = head + "execute" + mid + `,"shard":0,"shards":1,"first":0,"first_began_ms":1751012380672,"opened":true,"operations":[{"payload":{"amount":5}},{"payload":"x"}],"count":2,"digest":"` + digest + `"}`
 	if got := string(appendCall(nil, x)); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
