@@ -36,7 +36,7 @@ func (s *Snapshot) branchLimit(v *wire.Service) Finding {
 			},
 			{
 				Case:    "One transaction has been open much longer than the others",
-				Advice:  "End it, or roll it back with assent txn rollback ID. Its branch keeps younger transactions from the spare connections.",
+				Advice:  "It keeps the others from the spare connections. Find it at the end of this list, and run assent txn rollback ID.",
 				Command: "assent txn list --service " + name + " --state active",
 			},
 			{Case: "Transactions use services in different orders", Advice: "Have all clients use them in the same order."},
