@@ -72,6 +72,14 @@ func TestAgentSuiteOnASharedServer(t *testing.T) {
 		"initial modes name few constraints":                 initialModesNameFewConstraints,
 		"hidden functions keep checks deferred":              hiddenFunctionsKeepChecksDeferred,
 		"the fast path takes JSON lists":                     fastPathTakesJSONLists,
+
+		"open branches take few round trips":       openBranchesTakeFewRoundTrips,
+		"open branches keep plans unless pooled":   openBranchesKeepPlansUnlessPooled,
+		"open branches survive lost statements":    openBranchesSurviveLostStatements,
+		"open branches survive a lost response":    openBranchesSurviveLostResponse,
+		"open branches need few privileges":        openBranchesNeedFewPrivileges,
+		"open branches respect their row":          openBranchesRespectRowAndWatermark,
+		"kept plans use the outcome table's index": keptPlansUseTheIndex,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, b) })
 	}

@@ -41,6 +41,7 @@ func functionsCannotSwallowLockTimeouts(t *testing.T, b *fixture) {
 		}{
 			"query": {`SELECT credit()`, 0}, "executed": {`SELECT credit()`, 1}, "fast path": {`INSERT INTO early VALUES (1)`, 0},
 			"deferred on the fast path": {`INSERT INTO late VALUES (1)`, 0}, "deferred": {`INSERT INTO late VALUES (1) RETURNING n`, 0},
+			"deferred in an open branch": {`INSERT INTO late VALUES (1)`, 1},
 		} {
 			t.Run(name+"/"+way, func(t *testing.T) {
 				dsn := b.database(t)
@@ -55,9 +56,13 @@ func functionsCannotSwallowLockTimeouts(t *testing.T, b *fixture) {
 				defer func() { _ = held.Rollback() }()
 				_, err = held.Exec(`SELECT FROM account WHERE id = 2 FOR UPDATE`)
 				testkit.NoError(t, err)
-				if c.now > 0 {
-					a.mustRefuse(t, executeCall(newID(), sqlOp(c.sql)), participant.ReasonExecutionConflict, "")
-				} else if v := vote(t, a, prepareCall(newID(), sqlOp(c.sql)), "no", ""); !v.Retryable {
+				id := newID()
+				if way == "deferred in an open branch" {
+					a.executeEach(t, id, sqlOp(c.sql))
+				}
+				if way == "executed" {
+					a.mustRefuse(t, executeCall(id, sqlOp(c.sql)), participant.ReasonExecutionConflict, "")
+				} else if v := vote(t, a, prepareRest(id, c.now, sqlOp(c.sql)), "no", ""); !v.Retryable {
 					t.Fatalf("voted %+v; want a retryable no", v)
 				}
 				testkit.NoError(t, held.Rollback())
@@ -108,6 +113,11 @@ func deferredTriggerTimesOutAfterManyStatements(t *testing.T, b *fixture) {
 
 // The server must not keep waiting, with the branch's row locks, once the branch is rolled back.
 func deferredTriggerEndsWithItsBranch(t *testing.T, b *fixture) {
+	t.Run("fast path", func(t *testing.T) { rollBackWaitingTrigger(t, b, 0) })
+	t.Run("open branch", func(t *testing.T) { rollBackWaitingTrigger(t, b, 1) })
+}
+
+func rollBackWaitingTrigger(t *testing.T, b *fixture, executed int) {
 	pooler, dsn := b.Bouncer(t, "pool_mode = transaction"), b.database(t)
 	db := open(t, dsn)
 	mustExec(t, db, swallowing)
@@ -123,8 +133,9 @@ func deferredTriggerEndsWithItsBranch(t *testing.T, b *fixture) {
 	var call sync.WaitGroup
 	defer call.Wait()
 	defer cancel()
-	id := newID()
-	call.Go(func() { _, _ = a.Prepare(ctx, prepareCall(id, sqlOp(`INSERT INTO late VALUES (1)`))) })
+	id, payloads := newID(), []string{sqlOp(`INSERT INTO late VALUES (1)`)}
+	a.executeEach(t, id, payloads[:executed]...)
+	call.Go(func() { _, _ = a.Prepare(ctx, prepareRest(id, executed, payloads...)) })
 	const waits = `SELECT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock')`
 	testkit.Await(t, "the trigger waits", func() bool { return queryValue[bool](t, db, waits) })
 	testkit.EventuallyContext(ctx, t, func() error {

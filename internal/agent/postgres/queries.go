@@ -44,27 +44,23 @@ const wroteNothing = `WITH held AS (SELECT * FROM pg_catalog.pg_lock_status() WH
 const queryingTx = "assent querying"
 
 // watchQueries must precede a branch's next operations. first says whether they are its first, and queries whether they
-// look like queries. watchQueries reports whether the branch has had only queries so far, including those operations. If so,
-// it also runs the statement then, unless that is empty.
-func watchQueries(ctx context.Context, tx *sql.Tx, first, queries bool, then string) (only bool, err error) {
-	err = onCleanSession(ctx, tx, func(ctx context.Context, conn *pgx.Conn) error {
-		pg, text := conn.PgConn(), ""
-		querying := pg.CustomData()[queryingTx] == tx
+// look like queries. watchQueries returns the statements for savepoints that must run before those operations. It also
+// reports whether the branch has had only queries so far, including those operations.
+func watchQueries(ctx context.Context, tx *sql.Tx, first, queries bool) (savepoints []string, only bool, err error) {
+	err = onCleanSession(ctx, tx, func(_ context.Context, conn *pgx.Conn) error {
+		data := conn.PgConn().CustomData()
+		querying := data[queryingTx] == tx
 		switch only = queries && (first || querying); {
 		case only && first:
-			pg.CustomData()[queryingTx], text = tx, beginQueries+"; "+then
-		case only:
-			text = then
-		case querying:
-			delete(pg.CustomData(), queryingTx)
-			text = keepQueries
+			data[queryingTx] = tx
+			savepoints = []string{beginQueries}
+		case !only && querying:
+			delete(data, queryingTx)
+			savepoints = []string{keepQueries}
 		}
-		if text == "" {
-			return nil
-		}
-		return pg.Exec(ctx, text).Close()
+		return nil
 	})
-	return only, err
+	return savepoints, only, err
 }
 
 // endQueries ends the savepoints of a branch that has had only queries, and reports whether they have written nothing.

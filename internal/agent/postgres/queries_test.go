@@ -12,15 +12,21 @@ import (
 
 func sqlOp(text string) string { return op(fmt.Sprintf(`{"sql":%q}`, text)) }
 
-// runBranch executes the first now operations one by one, prepares the branch, and commits it if it votes yes.
-func (d *database) runBranch(t *testing.T, now int, want string, payloads ...string) {
+// executeEach executes the payloads in one call each.
+func (d *database) executeEach(t *testing.T, id string, payloads ...string) {
 	t.Helper()
-	id := newID()
-	for n := range now {
+	for n := range payloads {
 		if x, err := d.Execute(t.Context(), executeCall(id, payloads[:n+1]...)); err != nil || !x.Executed {
 			t.Fatalf("%s: got %+v, %v; want it executed", payloads[n], x, err)
 		}
 	}
+}
+
+// runBranch executes the first now operations one by one, prepares the branch, and commits it if it votes yes.
+func (d *database) runBranch(t *testing.T, now int, want string, payloads ...string) {
+	t.Helper()
+	id := newID()
+	d.executeEach(t, id, payloads[:now]...)
 	if vote(t, d, prepareRest(id, now, payloads...), want, ""); want == "yes" {
 		finish(t, d, id, participant.PhaseCommit, participant.OutcomeCommitted)
 	}

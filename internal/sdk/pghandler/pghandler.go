@@ -52,7 +52,12 @@ func Lift(timeout time.Duration) string {
 const (
 	SinceBegin   = `pg_catalog.transaction_timestamp()`
 	SinceRequest = `pg_catalog.statement_timestamp()` // for several statements in one string
+	SinceNoted   = `pg_catalog.to_timestamp(pg_catalog.current_setting('assent.noted')::pg_catalog.float8)`
 )
+
+// NoteTime is the statement that SinceNoted needs. No setting changes the text of a numeric, unlike that of a timestamp.
+const NoteTime = `SELECT pg_catalog.set_config('assent.noted',
+	extract(epoch FROM pg_catalog.clock_timestamp())::numeric::pg_catalog.text, true)`
 
 // Plain SQL cannot raise an error, so Check reads this setting, which does not exist.
 const missingSetting = "assent.a_function_may_have_caught_a_lock_timeout"

@@ -5,10 +5,12 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/assent-tx/assent/internal/sdk/agentlink"
 	"github.com/assent-tx/assent/internal/sdk/pghandler"
 )
 
@@ -113,6 +115,14 @@ func (driver) KeepLockTimeout(ctx context.Context, tx *sql.Tx, f func() error) e
 	}
 	_, err := tx.ExecContext(ctx, `SELECT set_config('lock_timeout', $1, true)`, timeout)
 	return err
+}
+
+// shieldCommands is like ShieldWork, for the commands of a pipeline.
+func (d driver) shieldCommands(commands ...agentlink.Command) []agentlink.Command {
+	if d.handlers.none() {
+		return append(slices.Insert(commands, 0, once(pghandler.NoteTime)), kept(pghandler.Check(pghandler.SinceNoted, d.B.Timeouts.Lock)))
+	}
+	return slices.Insert(commands, 0, once(pghandler.Lift(d.B.Timeouts.Lock)))
 }
 
 // shieldStatements is like ShieldWork, for statements that are sent in one string.
