@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -41,6 +42,13 @@ func TestRoundTripsPerBranchDoNotGrow(t *testing.T) {
 			c.OnePhase = true
 			a.vote(c, "yes", "")
 		}},
+		// An open branch also resets LAST_INSERT_ID(), and updates its row before the prepare.
+		{"open branch", 6, 7, func() {
+			id, payload := newID(), op(withdraw(1, 1))
+			a.execute(executeCall(id, payload))
+			a.vote(prepareRest(id, 1, payload), "yes", "")
+			a.commit(id)
+		}},
 	} {
 		want, fewest := c.mysql, int64(math.MaxInt64)
 		if f.server.MariaDB {
@@ -66,6 +74,9 @@ func TestBranchStartInsertsRowAndReadsWatermark(t *testing.T) {
 			forgotten, c := newID(), prepareCall(newID(), op(withdraw(1, 1)))
 			f.exec("INSERT INTO assent_watermark VALUES (1, 0, '" + c.Transaction + "')") // as another instance would
 			a.vote(prepareCall(forgotten, op(withdraw(1, 1))), "no", "forgotten")
+			if x := a.execute(executeCall(forgotten, op(withdraw(1, 1)))); !strings.Contains(x.Message, "forgotten") {
+				t.Errorf("got %+v, want a refusal of the forgotten transaction", x)
+			}
 
 			c.Token, c.OnePhase = `?'\";`, true
 			a.vote(c, "yes", "")
