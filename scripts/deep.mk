@@ -109,7 +109,7 @@ test-packaging: ## the part of test-deploy that needs no conda
 
 ##@ Measurements
 
-performance: ## the results of docs/reference/performance.md; ARGS names benchmarks, or is -resume, -render or -trial
+performance: ## the results of docs/reference/performance.md; ARGS names benchmarks, or is -resume, -update, -render or -trial
 	$(GO) run ./scripts/performance $(ARGS)
 
 bench: ## the benchmarks that match BENCH, then the coordinator as a whole

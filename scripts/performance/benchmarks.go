@@ -26,6 +26,7 @@ var (
 	rate       = metric{"rate", perSecond}
 	latency    = metric{"latency", millis}
 	cpuTime    = metric{"database CPU time", millis}
+	allCPUTime = metric{"total CPU time", millis}
 	statements = metric{"SQL statements", ""}
 	delay      = metric{"delay", millis}
 	gap        = metric{"longest gap", millis}
@@ -83,6 +84,14 @@ var sections = []section{
 		ownBenchmarks("PostgreSQL", onePostgres),
 		ownBenchmarks("MySQL", oneMySQL),
 	)},
+	{"Interactive transactions", []benchmark{
+		{
+			"tpcc",
+			command{withServers + "{tpcc} -assent {assent} -dsn {postgres} -rounds 5 -duration 15s -warmup 2s", shortRounds},
+			fromJSON(tpcc),
+			[]row{{"PostgreSQL, like TPC-C, 8 clients", rate, "floor"}, {"PostgreSQL, like TPC-C, 8 clients", allCPUTime, "floor"}},
+		},
+	}},
 	{"Payments and events through agents", []benchmark{
 		{
 			"payments",

@@ -20,7 +20,7 @@ type figure struct {
 // ratio is derived, so that it always agrees with the columns beside it.
 func (f figure) ratio() float64 { return f.Assent / f.Baseline }
 
-// fromJSON returns a parser for a report of `assent bench`, which the test binary surrounds with its own lines.
+// fromJSON returns a parser for a report in JSON, which the test binary surrounds with its own lines.
 func fromJSON[R any](pick func(*R) []figure) func(string) ([]figure, error) {
 	return func(output string) ([]figure, error) {
 		_, rest, _ := strings.Cut(output, "{\n")
@@ -59,6 +59,17 @@ func paymentsWithCPU(r *bench.PaymentsReport) []figure {
 		figures = append(figures, figure{r.Forms[0].DatabaseCPU / 1000, r.Forms[i].DatabaseCPU / 1000})
 	}
 	return figures
+}
+
+// tpccReport is the output of the command in the folder tpcc.
+type tpccReport map[string]struct {
+	PerSecond float64 `json:"per_second"`
+	CPUMs     float64 `json:"cpu_ms"`
+}
+
+func tpcc(r *tpccReport) []figure {
+	assent, byHand := (*r)["assent"], (*r)["by_hand"]
+	return []figure{{assent.PerSecond, byHand.PerSecond}, {assent.CPUMs, byHand.CPUMs}}
 }
 
 func floor(r *bench.Report) []figure {

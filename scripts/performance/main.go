@@ -8,6 +8,7 @@
 //
 //	performance                    replace all results
 //	performance -resume            measure what today's run on this machine lacks, after a failure or an interruption
+//	performance -update NAME...    replace the results of some benchmarks, on the machine of the saved run
 //	performance NAME...            print the results of some benchmarks, or of "overload", without saving
 //	performance -render            only write the table and the charts
 //	performance -trial [NAME...]   check that benchmarks work, with short rounds and without saving
@@ -33,11 +34,16 @@ func main() {
 	renderOnly := flag.Bool("render", false, "only write the table and the charts, from the saved results")
 	trial := flag.Bool("trial", false, "use short rounds, and save nothing")
 	resume := flag.Bool("resume", false, "complete the run that began today on this machine")
+	update := flag.Bool("update", false, "replace only the results of the named benchmarks, and note their date")
 	flag.Parse()
 	var err error
 	switch {
 	case (*renderOnly || *resume) && flag.NFlag()+flag.NArg() > 1:
 		err = errors.New("-render and -resume take no other arguments")
+	case *update && (*trial || flag.NArg() == 0 || slices.Contains(flag.Args(), overloadName)):
+		err = errors.New("-update takes only the names of benchmarks in the tables")
+	case *update:
+		err = publishUpdate(context.Background(), flag.Args())
 	case *renderOnly:
 		err = render()
 	case *trial || flag.NArg() > 0:
@@ -51,7 +57,7 @@ func main() {
 	}
 }
 
-// printOnly measures the named benchmarks, or all of them. It saves nothing, so that the page never mixes runs.
+// printOnly measures the named benchmarks, or all of them. It saves nothing.
 func printOnly(ctx context.Context, names []string, trial bool) error {
 	r, err := newResults()
 	if err != nil {
@@ -81,6 +87,31 @@ func publishRun(ctx context.Context, resume bool) error {
 		return fmt.Errorf("%w\ncomplete the run with `make performance ARGS=-resume`", err)
 	}
 	return nil
+}
+
+// publishUpdate measures the named benchmarks, and writes their results to the page beside those of the saved run.
+func publishUpdate(ctx context.Context, names []string) error {
+	saved, err := load(dataFile)
+	if err != nil {
+		return err
+	}
+	later, err := newResults()
+	if err != nil {
+		return err
+	}
+	if err := saved.update(later); err != nil { // rejects another machine before anything is measured
+		return err
+	}
+	if err := run(ctx, later, names, false, false); err != nil {
+		return err
+	}
+	if err := saved.update(later); err != nil {
+		return err
+	}
+	if err := saved.save(dataFile); err != nil {
+		return err
+	}
+	return render()
 }
 
 func run(ctx context.Context, r *results, names []string, trial, publish bool) error {

@@ -63,25 +63,42 @@ func saveSample(t *testing.T) *results {
 func TestRunResumesOnlyOnItsDayAndMachine(t *testing.T) {
 	saved := saveSample(t)
 	for _, other := range []origin{{saved.Machine, "2026-01-03"}, {"4 cores", saved.Date}} {
-		r := &results{other, map[string][]figure{}}
+		r := &results{origin: other, Figures: map[string][]figure{}}
 		if _, err := r.resume(); err == nil {
 			t.Errorf("%v resumed a run from %v", other, saved.origin)
 		}
 	}
-	r := &results{saved.origin, map[string][]figure{}}
+	r := &results{origin: saved.origin, Figures: map[string][]figure{}}
 	if names, err := r.resume(); err != nil || !slices.Equal(names, saved.missing()) || table(r) != table(saved) {
 		t.Errorf("resume = %v, %v, with the results:\n%s", names, err, table(r))
 	}
 }
 
 func TestNewRunInheritsNothingFromTheSameDay(t *testing.T) {
-	r := &results{saveSample(t).origin, map[string][]figure{}}
+	r := &results{origin: saveSample(t).origin, Figures: map[string][]figure{}}
 	all, err := r.begin()
 	if err != nil || len(all) != len(benchmarks)+1 {
 		t.Fatalf("begin = %v, %v, want every benchmark and the overload chart", all, err)
 	}
 	if names, err := r.resume(); err != nil || !slices.Equal(names, all) {
 		t.Errorf("resume = %v, %v, want %v", names, err, all)
+	}
+}
+
+func TestUpdateKeepsOtherFiguresAndNamesItsDate(t *testing.T) {
+	r := sample()
+	later := &results{origin: origin{"4 cores", "2026-02-03"}, Figures: map[string][]figure{"tpcc": {{100, 800}, {9, 1}}}}
+	if err := r.update(later); err == nil || r.Figures["tpcc"] != nil {
+		t.Error("figures from another machine were accepted")
+	}
+	later.Machine = r.Machine
+	if err := r.update(later); err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{"Measured on 2026-01-02", `TPC-C, 8 clients" is from 2026-02-03`, "| 100/s | floor: 800/s |", "| 1,230/s |"} {
+		if !strings.Contains(table(r), want) {
+			t.Errorf("the table lacks %q:\n%s", want, table(r))
+		}
 	}
 }
 

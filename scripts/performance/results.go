@@ -13,10 +13,11 @@ import (
 	"time"
 )
 
-// results is the content of the data file. All its figures come from one run.
+// results is the content of the data file. All its figures come from one machine, and from one run unless Updated lists them.
 type results struct {
 	origin
-	Figures map[string][]figure `json:"figures"` // by benchmark
+	Figures map[string][]figure `json:"figures"`           // by benchmark
+	Updated map[string]string   `json:"updated,omitempty"` // the date of each benchmark that was measured after the run
 }
 
 // origin says where and when something was measured.
@@ -82,11 +83,29 @@ func (r *results) resume() ([]string, error) {
 			saved.Date, saved.Machine)
 	}
 	maps.Copy(r.Figures, saved.Figures)
+	r.Updated = saved.Updated
 	names := r.missing()
 	if overload, err := loadOverload(); err != nil || overload.origin != r.origin {
 		names = append(names, overloadName)
 	}
 	return names, nil
+}
+
+// update replaces some figures with those of later, which must come from the same machine.
+func (r *results) update(later *results) error {
+	if later.Machine != r.Machine {
+		return fmt.Errorf("the saved run is from another machine (%s): start a new run with `make performance`", r.Machine)
+	}
+	if r.Updated == nil {
+		r.Updated = map[string]string{}
+	}
+	for name, figures := range later.Figures {
+		r.Figures[name] = figures
+		if later.Date != r.Date {
+			r.Updated[name] = later.Date
+		}
+	}
+	return nil
 }
 
 // missing returns the names of the benchmarks that have no figures.
@@ -126,4 +145,15 @@ func (r *results) rows(of []benchmark) (rows []measuredRow) {
 
 func (o origin) caption() string {
 	return fmt.Sprintf("Measured on %s. All processes shared %s.", o.Date, o.Machine)
+}
+
+// caption also names the workloads that were measured after the run.
+func (r *results) caption() string {
+	text := r.origin.caption()
+	for _, b := range benchmarks {
+		if date := r.Updated[b.name]; date != "" {
+			text += fmt.Sprintf(" %q is from %s.", b.rows[0].workload, date)
+		}
+	}
+	return text
 }

@@ -16,16 +16,18 @@ const (
 )
 
 // programs holds absolute paths, because the tests run in their package's directory.
-type programs struct{ assent, tests string }
+type programs struct{ assent, tpcc, tests string }
 
 func build(ctx context.Context, withTests bool) (programs, error) {
 	root, err := os.Getwd()
 	if err != nil {
 		return programs{}, err
 	}
-	p := programs{filepath.Join(root, workDir, "assent"), filepath.Join(root, workDir, "e2e.test")}
+	dir := filepath.Join(root, workDir)
+	p := programs{filepath.Join(dir, "assent"), filepath.Join(dir, "tpcc"), filepath.Join(dir, "e2e.test")}
 	builds := [][]string{{"build", "-o", p.assent, "./cmd/assent"}}
 	if withTests {
+		builds = append(builds, []string{"build", "-o", p.tpcc, "./scripts/performance/tpcc"})
 		builds = append(builds, []string{"test", "-c", "-vet=off", "-tags", "integration,deep", "-o", p.tests, "./" + e2eDir})
 	}
 	for _, args := range builds {
@@ -42,12 +44,15 @@ type command struct {
 	short string // appended in a trial, where the last value of a flag counts
 }
 
-const withServers = "-test.run ^$ -test.bench ^BenchmarkCommand$ -test.benchtime 1x "
+const (
+	withServers = "-test.run ^$ -test.bench ^BenchmarkCommand$ -test.benchtime 1x "
+	shortRounds = "--rounds 1 --duration 500ms --warmup 100ms"
+)
 
 // assentBench runs three rounds of five seconds, unless flags overrides that.
 func assentBench(flags string) command {
 	const defaults = "{assent} bench --output json --rounds 3 --duration 15s --warmup 2s "
-	short := "--rounds 1 --duration 500ms --warmup 100ms"
+	short := shortRounds
 	if strings.Contains(flags, "--records") {
 		short = "--rounds 1 --duration 4s --records 1000" // a shorter round may archive nothing
 	}
@@ -60,7 +65,7 @@ func (p programs) execute(ctx context.Context, b benchmark, trial bool) (string,
 	if trial {
 		args = append(args, strings.Fields(b.command.short)...)
 	}
-	paths := strings.NewReplacer("{assent}", p.assent)
+	paths := strings.NewReplacer("{assent}", p.assent, "{tpcc}", p.tpcc)
 	for i := range args {
 		args[i] = paths.Replace(args[i])
 	}

@@ -167,5 +167,6 @@ var RawInputs = map[string]string{
 	"internal/test/support/redistest":  "test bed",
 	"scripts/openapi":                  "build tool",
 	"scripts/performance":              "build tool",
+	"scripts/performance/tpcc":         "build tool",
 	"scripts/tiers":                    "build tool",
 }
