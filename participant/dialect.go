@@ -18,7 +18,8 @@ type Dialect struct {
 
 // SQLite returns the dialect for SQLite 3.35 or later, with any driver that accepts ? placeholders.
 // A yes vote must survive a power loss, so New rejects a database that is not in WAL mode with
-// synchronous FULL. With modernc.org/sqlite, use the DSN
+// synchronous FULL. If another connection of the pool has a lower setting, the participant raises it
+// when it uses that connection. With modernc.org/sqlite, use the DSN
 //
 //	file:ledger.db?_pragma=journal_mode(WAL)&_pragma=synchronous(FULL)&_pragma=busy_timeout(5000)
 //

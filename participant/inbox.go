@@ -64,6 +64,7 @@ func NewInbox(ctx context.Context, cfg InboxConfig) (*Inbox, error) {
 	if err := cfg.complete(); err != nil {
 		return nil, fmt.Errorf("participant: %w", err)
 	}
+	cfg.Dialect.spec.MakeDurable = nil // an inbox casts no votes, so its application chooses the durability
 	// Handlers have no time limits.
 	b, err := backend.New(ctx, backend.Config{
 		Pool: cfg.DB, Dialect: cfg.Dialect.spec, Log: cfg.Logger.With("service", cfg.Consumer), CallTimeout: defaultCallTimeout,

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"encoding/json"
+	"fmt"
 	"testing"
 	"time"
 
@@ -90,5 +91,43 @@ func TestStartWaitsForLongWrite(t *testing.T) {
 	}
 	if err := <-started; err != nil {
 		t.Error(err)
+	}
+}
+
+// Each connection of a pool has its own setting, and New checks only one. A participant raises the setting of the others.
+// It never lowers one, and an inbox changes none.
+func TestSQLiteCommitsDurablyOnEveryConnection(t *testing.T) {
+	const normal, full, extra = 1, 2, 3
+	db := openLedger(t, ledgerFile(t))
+	db.SetMaxOpenConns(1)
+	var inTransaction int
+	read := func(ctx context.Context, tx *sql.Tx) error {
+		return tx.QueryRowContext(ctx, `PRAGMA synchronous`).Scan(&inTransaction)
+	}
+	check := func(what string, before, want int, transact func()) {
+		t.Helper()
+		testkit.Value(db.Exec(fmt.Sprint(`PRAGMA synchronous=`, before)))(t)
+		inTransaction = -1
+		if transact(); inTransaction != want {
+			t.Errorf("%s on a connection with synchronous=%d ran with %d, want %d", what, before, inTransaction, want)
+		}
+	}
+
+	inbox := testkit.Value(participant.NewInbox(t.Context(), participant.InboxConfig{Consumer: "mail", DB: db, Dialect: participant.SQLite()}))(t)
+	check("an inbox", normal, normal, func() { testkit.Value(inbox.Handle(t.Context(), "message", read))(t) })
+	inbox.Close()
+
+	testkit.Value(db.Exec(`PRAGMA synchronous=FULL`))(t)
+	db.SetMaxOpenConns(0)
+	p := start(t, db, with(scripted(func(ctx context.Context, tx *sql.Tx, _ participant.Branch, _ string) (json.RawMessage, error) {
+		return nil, read(ctx, tx)
+	})))
+	db.SetMaxOpenConns(1)
+	now := time.Now().UnixMilli()
+	for before, want := range map[int]int{0: full, normal: full, full: full, extra: extra} {
+		prepared, executed := id(now+int64(before)), id(now+10+int64(before))
+		check("a prepare", before, want, func() { vote(t, p, prepareCall(prepared, `"1"`), "yes") })
+		check("an execute", before, want, func() { execute(t, p, executeCall(executed, 0, `"1"`), "null") })
+		vote(t, p, prepareRest(executed, 1, `"1"`), "yes") // releases the connection
 	}
 }

@@ -30,6 +30,7 @@ func Dialect() store.Dialect {
 			}
 			return string(encoded) // a blob would remain a blob in a TEXT column
 		},
+		MakeDurable:   raiseSynchronous,
 		Retryable:     busy,
 		LockTimeout:   func(error) bool { return false },
 		RefusalReason: refusalReason,
@@ -90,6 +91,20 @@ func refusalReason(err error) string {
 	return ""
 }
 
+// fullSync is the value of synchronous=FULL. Only EXTRA is higher.
+const fullSync = 2
+
+// raiseSynchronous makes the commits of a connection durable. Check has seen only one connection of the pool, and the
+// application can change the setting at any time.
+func raiseSynchronous(ctx context.Context, conn *sql.Conn) error {
+	var synchronous int
+	err := conn.QueryRowContext(ctx, "PRAGMA synchronous").Scan(&synchronous)
+	if err == nil && synchronous < fullSync {
+		_, err = conn.ExecContext(ctx, "PRAGMA synchronous=FULL")
+	}
+	return err
+}
+
 // Check rejects a configuration that could lose votes.
 func Check(ctx context.Context, db *sql.DB) error {
 	conn, err := db.Conn(ctx)
@@ -105,7 +120,6 @@ func Check(ctx context.Context, db *sql.DB) error {
 	if err := conn.QueryRowContext(ctx, "PRAGMA synchronous").Scan(&synchronous); err != nil {
 		return err
 	}
-	const fullSync = 2
 	if !strings.EqualFold(journal, "wal") || synchronous < fullSync {
 		return fmt.Errorf("SQLite has journal_mode=%s, synchronous=%d: a vote could be lost in a power failure; "+
 			"open it with journal_mode=WAL and synchronous=FULL (2)", journal, synchronous)

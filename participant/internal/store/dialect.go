@@ -31,6 +31,9 @@ type Dialect struct {
 	Probe         string                               // run last before a commit; fails if that would roll back; optional
 	CheckTables   func(context.Context, Querier) error // rejects a database because of its contents; optional
 
+	// MakeDurable runs before each local transaction, if every connection has its own setting for durable commits.
+	MakeDurable func(context.Context, *sql.Conn) error
+
 	// These fields are set if query plans depend on statistics in ways that a statement's text cannot prevent.
 	PreferIndexes string // makes the rest of its transaction use indexes
 	LateIndex     *LateIndex
