@@ -27,8 +27,10 @@ import (
 	assentv1 "github.com/assent-tx/assent/api/assent/v1"
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/config"
+	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/node/auth/pki"
 	"github.com/assent-tx/assent/internal/node/cluster/peer"
+	"github.com/assent-tx/assent/internal/test/support/nodetest"
 	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/freeport"
 	"github.com/assent-tx/assent/internal/text/input"
@@ -103,6 +105,9 @@ func (s *secured) command(flags ...string) []string {
 }
 
 func (s *secured) serve(flags ...string) *testkit.LogBuffer {
+	data := s.TempDir()
+	testkit.NoError(s, nodetest.Start(s, node.Config{Data: data}).Close()) // with a new directory, n1 would listen for former peers
+	flags = append(flags, "--data", data)
 	logged, done := &testkit.LogBuffer{}, make(chan int, 1)
 	go func() { done <- run(s.Context(), s.command(flags...), &streams{nil, io.Discard, logged}) }()
 	s.Cleanup(func() {

@@ -41,7 +41,10 @@ func (m *Node) Bootstrap(ctx context.Context) (cluster.BootstrapInfo, error) {
 	if m.Port != nil {
 		m.Port.Serve()
 	}
-	if f.Shards != 0 {
+	switch {
+	case f.Shards != 0 && m.Port != nil:
+		return f, m.RejectTwin(ctx, f.Cluster)
+	case f.Shards != 0:
 		return f, nil
 	}
 	c := &m.cfg
@@ -60,8 +63,9 @@ func (m *Node) Bootstrap(ctx context.Context) (cluster.BootstrapInfo, error) {
 		return want, errors.New("the directory is new, so it is not part of any cluster that this node was in: " +
 			"use --join HOST:PORT to join a cluster " +
 			"(after 'assent cluster remove' of the lost node), or --cluster to bootstrap a new one, with this node alone or with others")
-	default:
-		return want, nil
+	}
+	if err == nil && m.Port != nil && len(c.Founders) == 1 && !want.Join { // a sole founder is about to create a cluster
+		err = m.RejectFormerCluster(ctx)
 	}
 	if err == nil && !c.acceptsShards(want.Shards, want.GrownTo) {
 		err = fmt.Errorf("the cluster has %d shards, not --shards %d: omit the flag, or use the same value on every node", want.Shards, c.Shards)

@@ -109,7 +109,7 @@ func (m *machine) start(shards uint32, founders []*machine, join string) error {
 		Peer: cmp.Or(m.listen, m.peer), AdvertisePeer: m.peer, AdvertiseHTTP: "http://" + m.name, UnhandledCalls: m.lacks,
 		Cluster: cluster.Config{
 			Replicas: m.told, LeaderTimeout: 2 * time.Second, DownAfter: time.Duration(election) * time.Millisecond,
-			StatusEvery: interval, BalanceEvery: interval,
+			StatusEvery: interval, BalanceEvery: interval, FormerPeersWait: time.Millisecond,
 		},
 		Port: peer.Config{Lookup: m.names},
 		Node: driver.Config{LowSpace: m.full.Load},

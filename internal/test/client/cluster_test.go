@@ -52,6 +52,7 @@ func (m *machine) start(founders []*machine, join string) error {
 		Cluster: cluster.Config{LeaderTimeout: 2 * time.Second, StatusEvery: 50 * time.Millisecond, DownAfter: 500 * time.Millisecond, BalanceEvery: 50 * time.Millisecond},
 		Log:     replog.Config{OnFatal: func(err error) { panic(err) }},
 	}
+	cfg.Cluster.FormerPeersWait = time.Millisecond
 	if join == "" {
 		cfg.Shards = 2
 	}

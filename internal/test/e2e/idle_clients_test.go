@@ -33,6 +33,7 @@ func TestIdleClientsCannotExhaustFileDescriptors(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	serve(ctx, t, binary, filepath.Join(dir, "data"), "--node", "n1").Kill() // with a new directory, n1 would listen for former peers
 	proc := serve(ctx, t, limited, filepath.Join(dir, "data"), "--snapshot-bytes", "1MiB", "--node", "n1", "--peer", peer, "--cluster", "n1="+peer)
 	participant := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)

@@ -53,8 +53,11 @@ func newCluster(c *Cluster, binary, dir string, nodes int, extra []string) (*Clu
 	}
 	for i := range nodes {
 		name := fmt.Sprint("n", i+1)
-		flags := append([]string{"--node", name, "--peer", listen[i], "--cluster", strings.Join(initialMembers, ",")}, extra...)
-		p, err := New(binary, filepath.Join(dir, name), flags...)
+		flags := []string{"--node", name}
+		if nodes > 1 { // a sole founder with a peer port would first listen for former peers
+			flags = append(flags, "--peer", listen[i], "--cluster", strings.Join(initialMembers, ","))
+		}
+		p, err := New(binary, filepath.Join(dir, name), append(flags, extra...)...)
 		if err != nil {
 			return nil, err
 		}
