@@ -11,13 +11,13 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"text/tabwriter"
 	"time"
 
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/node/backup"
+	"github.com/assent-tx/assent/internal/node/durable"
 	"github.com/assent-tx/assent/internal/node/replog"
 	"github.com/assent-tx/assent/internal/node/server/rest"
 )
@@ -69,7 +69,8 @@ func (c *backupCmd) Run(ctx context.Context, std *streams) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _, _ = f.Close(), os.Remove(f.Name()) }() // a no-op after the rename
+	draft := &durable.Draft{File: f}
+	defer draft.Discard()
 	origin, err := write(ctx, f)
 	if err != nil {
 		return err
@@ -89,17 +90,15 @@ func (c *backupCmd) Run(ctx context.Context, std *streams) error {
 		return &exitError{exitUsage, fmt.Errorf("received a backup of cluster %s, but %s points to %s: specify nodes of a single cluster",
 			head.Cluster, c.URL, origin.cluster)}
 	}
-	if err := errors.Join(f.Sync(), f.Close()); err != nil {
+	if err := f.Sync(); err != nil { // this can take long, so it must not come between the check and the rename
 		return err
 	}
 	file := cmp.Or(c.Out, filepath.Join(dir, backupName(head)))
 	if err := checkNotExists(file); err != nil {
 		return err
 	}
-	if err := os.Rename(f.Name(), file); err != nil {
-		return err
-	}
-	if err := syncDirectory(dir); err != nil {
+	draft.Target = file
+	if err := durable.Commit(draft); err != nil {
 		return err
 	}
 	if err := c.record(ctx, origin, head); err != nil {
@@ -156,17 +155,6 @@ func checkNotExists(file string) error {
 		return err
 	}
 	return nil
-}
-
-func syncDirectory(dir string) error {
-	if runtime.GOOS == "windows" {
-		return nil // Windows cannot sync a directory
-	}
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
 }
 
 // shardBackup summarizes one shard of a backup.

@@ -18,6 +18,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/assent-tx/assent/internal/config"
+	"github.com/assent-tx/assent/internal/node/durable"
 	"github.com/assent-tx/assent/internal/node/server/rest"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/text/input"
@@ -261,12 +262,13 @@ func (c *historyExportCmd) writeCursor(cursor string, records *os.File) error {
 	if err != nil {
 		return fmt.Errorf("store the cursor: %w", err)
 	}
-	_, err = next.WriteString(cursor + "\n")
-	if err = errors.Join(err, next.Sync(), next.Close()); err == nil {
-		err = os.Rename(next.Name(), c.CursorFile)
+	draft := &durable.Draft{File: next, Target: c.CursorFile}
+	defer draft.Discard()
+	if _, err = draft.WriteString(cursor + "\n"); err == nil {
+		err = durable.Commit(draft)
 	}
 	if err != nil {
-		return fmt.Errorf("store the cursor: %w", errors.Join(err, os.Remove(next.Name())))
+		return fmt.Errorf("store the cursor: %w", err)
 	}
 	return nil
 }

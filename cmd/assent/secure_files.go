@@ -12,6 +12,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/node/auth/login"
 	"github.com/assent-tx/assent/internal/node/auth/pki"
+	"github.com/assent-tx/assent/internal/node/durable"
 )
 
 // Names of the files that `assent secure` writes. A key pair consists of a certExt and a keyExt file.
@@ -54,47 +55,35 @@ func (f fileSet) create(dir string) error { return f.write(dir, "") }
 
 // replace overwrites the files. A node may be reading them, so it first writes all of them under temporary
 // names, and then renames them into place.
-func (f fileSet) replace(dir string) error {
-	suffix := "." + rand.Text()
-	if err := f.write(dir, suffix); err != nil {
-		return err
-	}
-	for _, path := range f.paths() {
-		if err := os.Rename(filepath.Join(dir, path+suffix), filepath.Join(dir, path)); err != nil {
-			return err
-		}
-	}
-	return nil
-}
+func (f fileSet) replace(dir string) error { return f.write(dir, "."+rand.Text()) }
 
-func (f fileSet) write(dir, suffix string) (err error) {
-	var written []string
-	defer func() {
-		if err != nil {
-			for _, file := range written {
-				_ = os.Remove(file) // report the original error
-			}
-		}
-	}()
+// write stores the files durably. suffix ends their temporary names; without one, they get their final names at once.
+func (f fileSet) write(dir, suffix string) error {
+	var drafts []*durable.Draft
 	for _, path := range f.paths() {
 		name, mode := filepath.Join(dir, path), os.FileMode(0o600)
 		if filepath.Ext(path) == certExt {
 			mode = 0o644
 		}
-		if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
+		if err := durable.MkdirAll(filepath.Dir(name), 0o700); err != nil {
 			return err
 		}
 		file, err := os.OpenFile(name+suffix, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
 		if err != nil {
 			return err
 		}
-		written = append(written, file.Name())
+		draft := &durable.Draft{File: file}
+		defer draft.Discard()
+		if suffix != "" {
+			draft.Target = name
+		}
+		drafts = append(drafts, draft)
 		_, err = file.Write(f[path])
-		if err := errors.Join(err, inherit(file, name), file.Sync(), file.Close()); err != nil {
+		if err := errors.Join(err, inherit(file, name)); err != nil {
 			return err
 		}
 	}
-	return nil
+	return durable.Commit(drafts...)
 }
 
 // inherit gives file the owner, group and mode of the file that it replaces, so that a node can still read

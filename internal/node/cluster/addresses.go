@@ -13,7 +13,7 @@ import (
 	"sync"
 
 	"github.com/assent-tx/assent/internal/core/txn"
-	"github.com/assent-tx/assent/internal/node/replog"
+	"github.com/assent-tx/assent/internal/node/durable"
 	"github.com/assent-tx/assent/internal/protocol/zone"
 )
 
@@ -25,7 +25,7 @@ type addressBook struct {
 	updateMu    sync.Mutex
 	dir         string // where the table is saved; if empty, nothing is saved
 	saved       bool   // the files on disk have the current contents of table
-	replaceFile func(dir, name string, content []byte) error
+	replaceFile func(name string, content []byte) error
 
 	mu         sync.Mutex
 	table      map[string]*txn.Member
@@ -50,7 +50,7 @@ func (c *Cluster) OpenAddressBook(dir string, static map[string]string) error {
 	c.addresses.mu.Lock()
 	defer c.addresses.mu.Unlock()
 	c.addresses.dir, c.addresses.static = dir, static
-	c.addresses.replaceFile = replog.ReplaceFile
+	c.addresses.replaceFile = durable.WriteFile
 	for _, name := range []string{MembersFile, membersCopy} {
 		list, err := readMembers(filepath.Join(dir, name))
 		switch {
@@ -112,7 +112,7 @@ func (b *addressBook) update(list []*txn.Member, whole bool) error {
 		return err
 	}
 	for _, name := range []string{MembersFile, membersCopy} {
-		if err := b.replaceFile(b.dir, name, content); err != nil {
+		if err := b.replaceFile(filepath.Join(b.dir, name), content); err != nil {
 			return err
 		}
 	}

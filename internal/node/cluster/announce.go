@@ -9,7 +9,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/assent-tx/assent/internal/node/replog"
+	"github.com/assent-tx/assent/internal/node/durable"
 )
 
 // announcement records the address that this node advertises to its peers, if a flag has set that address. The
@@ -119,7 +119,7 @@ func saveAnnouncement(dir string, a announcement) error {
 	if old, err := os.ReadFile(file); err == nil && string(old) == string(content) {
 		return nil
 	}
-	if err := replog.ReplaceFile(dir, announcedFile, content); err != nil {
+	if err := durable.WriteFile(file, content); err != nil {
 		return fmt.Errorf("save this node's announced addresses: %w", err)
 	}
 	return nil

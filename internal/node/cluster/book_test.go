@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"errors"
+	"path/filepath"
 	"slices"
 	"testing"
 
@@ -27,7 +28,8 @@ func TestAddressBookIsReadableWhileItIsSaved(t *testing.T) {
 	var written []string
 	var diskErr error
 	b := &addressBook{dir: "data"}
-	b.replaceFile = func(_, name string, _ []byte) error {
+	b.replaceFile = func(path string, _ []byte) error {
+		name := filepath.Base(path)
 		if !b.mu.TryLock() {
 			t.Fatal("readers wait for the disk")
 		}

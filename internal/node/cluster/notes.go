@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/assent-tx/assent/internal/node/replog"
+	"github.com/assent-tx/assent/internal/node/durable"
 )
 
 // Notes record events that happen on one node but must remain known after that node is gone: the time of the latest
@@ -75,7 +75,7 @@ func (c *Cluster) mergeNotes(r *running, received notes) {
 	}
 	c.gossip.writing.Lock()
 	defer c.gossip.writing.Unlock()
-	if err := replog.ReplaceFile(c.cfg.Dir, notesFile, encode(c.gossip.read())); err != nil {
+	if err := durable.WriteFile(filepath.Join(c.cfg.Dir, notesFile), encode(c.gossip.read())); err != nil {
 		c.log.Warn("cannot save the notes on backups and diverged nodes for the next start", "error", err)
 	}
 }

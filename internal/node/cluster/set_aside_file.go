@@ -3,10 +3,11 @@ package cluster
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 
-	"github.com/assent-tx/assent/internal/node/replog"
+	"github.com/assent-tx/assent/internal/node/durable"
 )
 
 // The data directory has one empty marker file for each shard whose local replica is set aside as diverged. notes.json
@@ -16,7 +17,7 @@ const setAsidePrefix = "set-aside-"
 
 // RecordSetAside durably records in a data directory that its replica of a shard has diverged, and must not lead.
 func RecordSetAside(dir string, shard uint32) error {
-	return replog.ReplaceFile(dir, setAsidePrefix+strconv.Itoa(int(shard)), nil)
+	return durable.WriteFile(filepath.Join(dir, setAsidePrefix+strconv.Itoa(int(shard))), nil)
 }
 
 // SetAsideShards returns the shards whose replicas are marked as diverged in a data directory (see RecordSetAside). The

@@ -5,6 +5,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/assent-tx/assent/internal/node/durable"
 )
 
 const (
@@ -15,7 +17,7 @@ const (
 	sealIdleAfter = 2 * time.Second
 
 	floorName = "floor"
-	probeName = "probe" + temporarySuffix
+	probeName = "probe" + durable.TemporarySuffix
 )
 
 // reserve returns the free space that the archive leaves, so that it yields before transactions are rejected.
@@ -131,10 +133,7 @@ func (s *Store) raiseFloor(shard uint32, to position) {
 func (s *Store) writeFloor(shard uint32, floor position) {
 	encoded := binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, floor.Number), floor.Ms)
 	// If the floor is not stored, the deleted records are a gap after the next start, which is just as true.
-	_ = replaceFile(filepath.Join(s.shardDir(shard), floorName), func(f *os.File) error {
-		_, err := f.Write(appendFrame(nil, shard, encoded))
-		return err
-	})
+	_ = durable.WriteFile(filepath.Join(s.shardDir(shard), floorName), appendFrame(nil, shard, encoded))
 }
 
 func (s *Store) readFloor(shard uint32) position {

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"syscall"
+
+	"github.com/assent-tx/assent/internal/node/durable"
 )
 
 // damagedName is the directory that holds the latest damaged file, for an operator to examine.
@@ -47,7 +49,7 @@ func (s *Store) loadShard(shard uint32) {
 		}
 	}
 	for _, e := range entries {
-		if name := filepath.Join(dir, e.Name()); strings.HasSuffix(name, temporarySuffix) ||
+		if name := filepath.Join(dir, e.Name()); strings.HasSuffix(name, durable.TemporarySuffix) ||
 			strings.HasSuffix(name, indexSuffix) && !known[name] {
 			_ = os.Remove(name) // a leftover that is never read
 		}
@@ -165,18 +167,11 @@ func framesIn(content []byte, salt uint32) iter.Seq2[int, []byte] {
 	}
 }
 
-// salvage sets a damaged file aside, and stores its intact records again.
+// salvage stores the intact records of a damaged file again, and then sets the file aside. After a crash in between, the
+// next start repeats the salvage.
 func (s *Store) salvage(shard uint32, g *segment, content []byte) {
 	s.counters.damaged.Add(1)
-	dir := filepath.Join(s.root(), damagedName)
-	aside := filepath.Join(dir, "shard-"+filepath.Base(s.shardDir(shard))+"-"+filepath.Base(g.path)+recordsSuffix)
-	if _, err := os.Stat(g.path + recordsSuffix); err == nil {
-		if errors.Join(os.RemoveAll(dir), os.MkdirAll(dir, dirMode), os.Rename(g.path+recordsSuffix, aside)) != nil {
-			s.removeFiles(g)
-		}
-		_ = os.Chtimes(aside, s.cfg.Now(), s.cfg.Now()) // it is kept for MaxAge from now
-	}
-	s.checkDamaged()
+	now := s.cfg.Now()
 	a := &appender{Store: s, shard: shard}
 	for _, encoded := range framesIn(content, g.salt) {
 		if r, err := decodeRecord(encoded); err == nil {
@@ -184,6 +179,17 @@ func (s *Store) salvage(shard uint32, g *segment, content []byte) {
 		}
 	}
 	a.flush()
+	s.sync() // the log may no longer have these records, so the damaged file may be their only durable copy
+	// The file is moved even after a write error. At a later start, its salvage could displace a newer segment.
+	dir := filepath.Join(s.root(), damagedName)
+	aside := filepath.Join(dir, "shard-"+filepath.Base(s.shardDir(shard))+"-"+filepath.Base(g.path)+recordsSuffix)
+	if _, err := os.Stat(g.path + recordsSuffix); err == nil {
+		if errors.Join(os.RemoveAll(dir), durable.MkdirAll(dir, dirMode), durable.Move(g.path+recordsSuffix, aside)) != nil {
+			s.removeFiles(g)
+		}
+		_ = os.Chtimes(aside, now, now) // it is kept for MaxAge from now
+	}
+	s.checkDamaged()
 	s.cfg.Logger.Error("a file of the history is damaged or missing; the lost records are fetched from other nodes, if any have them",
 		"file", g.path+recordsSuffix, "salvaged", a.stored)
 }

@@ -166,23 +166,3 @@ func withFile(name string, flag int, use func(*os.File) error) error {
 	}
 	return errors.Join(use(f), f.Close())
 }
-
-// replaceFile replaces a file atomically. The new content is durable once the directory has been synced.
-func replaceFile(name string, write func(*os.File) error) error {
-	temporary := name + temporarySuffix
-	err := withFile(temporary, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, func(f *os.File) error {
-		if err := write(f); err != nil {
-			return err
-		}
-		return f.Sync()
-	})
-	if err == nil {
-		err = os.Rename(temporary, name)
-	}
-	if err != nil {
-		_ = os.Remove(temporary) // the next start removes it otherwise
-	}
-	return err
-}
-
-const temporarySuffix = ".tmp"

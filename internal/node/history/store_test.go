@@ -580,6 +580,48 @@ func TestExportDuringARepairSkipsNothing(t *testing.T) {
 	<-done
 }
 
+// The damaged file may be the only durable copy of its intact records, so it must stay until they are synced elsewhere.
+func TestSalvageSyncsBeforeItMovesTheFile(t *testing.T) {
+	var onClock atomic.Pointer[func()]
+	f := open(t, func(c *Config) {
+		now := c.Now
+		c.Now = func() time.Time {
+			if do := onClock.Load(); do != nil {
+				(*do)()
+			}
+			return now()
+		}
+	})
+	f.add(0, 1, 50)
+	file := f.files(recordsSuffix)[0]
+	edit(t, file, func(b []byte) []byte { b[len(b)/2] ^= 1; return b })
+	var checked atomic.Bool
+	onClock.Store(new(func() { // checkDamaged reads the clock just after the move
+		if _, err := os.Stat(file); err == nil {
+			return
+		}
+		synced := uint32(0)
+		for _, g := range f.views[0].Load().segments {
+			if g.synced {
+				synced += g.Count
+			}
+		}
+		if checked.Store(true); synced != 49 {
+			t.Errorf("the file has been moved, but only %d of its 49 intact records are synced", synced)
+		}
+	}))
+	f.repair(0, &damageError{f.views[0].Load().segments[0], errChecksum})
+	if onClock.Store(nil); !checked.Load() {
+		t.Fatal("the file was not moved")
+	}
+
+	// A crash before the move leaves both the damaged file and the salvaged records.
+	lost := f.missing(50)
+	aside := filepath.Join(f.root(), damagedName, "shard-0-"+filepath.Base(file))
+	f.restart(func() { testkit.NoError(t, os.Rename(aside, file)) })
+	f.lacks(50, lost...)
+}
+
 func TestTornWriteIsNotCorruption(t *testing.T) {
 	f := open(t, nil)
 	f.add(0, 1, 50)

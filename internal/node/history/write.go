@@ -4,6 +4,8 @@ import (
 	"errors"
 	"os"
 	"time"
+
+	"github.com/assent-tx/assent/internal/node/durable"
 )
 
 // limits are the points at which a segment is full.
@@ -165,7 +167,7 @@ func (s *Store) seal(shard uint32, g *segment) error {
 		return nil
 	}
 	if err == nil {
-		err = replaceFile(g.path+indexSuffix, func(f *os.File) error { return g.writeIndex(f) })
+		err = durable.Replace(g.path+indexSuffix, func(f *os.File) error { return g.writeIndex(f) })
 	}
 	if err != nil {
 		return err
@@ -222,6 +224,6 @@ func (s *Store) sync() {
 // syncDirs makes the names of a shard's files durable. If that fails, a power failure can at worst leave a gap.
 func (s *Store) syncDirs(shard uint32) {
 	for _, dir := range []string{s.shardDir(shard), s.dir, s.root(), s.cfg.Data} {
-		_ = withFile(dir, os.O_RDONLY, (*os.File).Sync)
+		_ = durable.SyncDir(dir)
 	}
 }

@@ -121,7 +121,6 @@ var RawInputs = map[string]string{
 	"cmd/assent.serveCmd.newRestarter": "passes the environment to the next process",
 
 	"cmd/assent.endsMidLine":        "the last byte of an export",
-	"cmd/assent.syncDirectory":      "opens a directory",
 	"cmd/assent.restoreCmd.Run":     "a backup is binary",
 	"cmd/assent.readInput":          "a file or standard input, decoded by input.Text",
 	"cmd/assent.secureCertCmd.node": "copies the files that secure init wrote",

@@ -127,6 +127,18 @@ func Bubbles(t *Tree) (found []Finding) {
 	return found
 }
 
+// Renames finds files that the product renames without internal/node/durable. A power cut can undo such a rename.
+func Renames(t *Tree) (found []Finding) {
+	t.each(false, func(f *File) {
+		selectors(f.AST, func(at token.Pos, pkg, name string) {
+			if pkg == "os" && name == "Rename" && f.Dir != "internal/node/durable" && !under(f.Dir, "internal/test") {
+				found = append(found, t.finding(at, "a power cut can undo os.Rename: use internal/node/durable"))
+			}
+		})
+	})
+	return found
+}
+
 // Names finds packages and directories with meaningless names, such as util.
 func Names(t *Tree) (found []Finding) {
 	for _, dir := range t.sorted() {

@@ -181,6 +181,19 @@ func TestErrorsNameLineAndCause(t *testing.T) {
 	}
 }
 
+func TestEditOutlivesTheLockOfACrashedCommand(t *testing.T) {
+	b := open(t, "identities:\n- name: shop\n  roles: [read]\n")
+	token, hash := NewToken()
+	testkit.NoError(t, os.WriteFile(b.file+".new", []byte("identi"), 0o600))
+	testkit.NoError(t, os.Chtimes(b.file+".new", time.Time{}, time.Now().Add(time.Hour))) // stays recent
+	if err := AddToken(b.file, "shop", nil, hash); err == nil || !strings.Contains(err.Error(), "another command is changing") {
+		t.Fatalf("beside a recent lock: %v", err)
+	}
+	testkit.NoError(t, os.Chtimes(b.file+".new", time.Time{}, time.Now().Add(-time.Minute)))
+	testkit.NoError(t, AddToken(b.file, "shop", nil, hash))
+	b.expect("added", token, "shop")
+}
+
 func TestEditAcceptsLenientSyntax(t *testing.T) {
 	b := open(t, "identities:\n- name: shop\n  roles: read # for now\n")
 	token, hash := NewToken()

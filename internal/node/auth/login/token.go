@@ -13,6 +13,8 @@ import (
 	"slices"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/assent-tx/assent/internal/node/durable"
 )
 
 const (
@@ -74,24 +76,19 @@ func RevokeTokens(file, name string, keep int) (revoked int, err error) {
 // change initializes a new identity, or modifies the tokens of an existing one.
 type change func(id *identity, exists bool) error
 
-// rewrite applies a change and replaces the file atomically. The temporary file also serves as a lock
+// rewrite applies a change and replaces the file durably. The temporary file also serves as a lock
 // against concurrent writers.
-func rewrite(file, name string, apply change) (err error) {
+func rewrite(file, name string, apply change) error {
 	if target, err := filepath.EvalSymlinks(file); err == nil {
 		file = target
 	}
-	next, err := os.OpenFile(file+".new", os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	next, err := durable.Exclusive(file+".new", file)
 	if errors.Is(err, fs.ErrExist) {
 		return fmt.Errorf("another command is changing %s: try again, or remove %[1]s.new if none is", file)
 	} else if err != nil {
 		return err
 	}
-	defer func() {
-		if err != nil {
-			_ = next.Close()
-			_ = os.Remove(next.Name())
-		}
-	}()
+	defer next.Discard()
 	text, err := readPrivate(file)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -100,15 +97,14 @@ func rewrite(file, name string, apply change) (err error) {
 		return fmt.Errorf("%s: %w", file, err)
 	}
 	if old, err := os.Stat(file); err == nil { // the node must still be able to read the file after root edits it
-		if err := errors.Join(KeepOwner(next, old), next.Chmod(old.Mode().Perm())); err != nil {
+		if err := errors.Join(KeepOwner(next.File, old), next.Chmod(old.Mode().Perm())); err != nil {
 			return err
 		}
 	}
-	_, err = next.Write(text)
-	if err := errors.Join(err, next.Sync(), next.Close()); err != nil {
+	if _, err := next.Write(text); err != nil {
 		return err
 	}
-	return os.Rename(next.Name(), file)
+	return durable.Commit(next)
 }
 
 // edit applies a change to the file's text, and preserves its comments and order.

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/assent-tx/assent/internal/node/durable"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -24,11 +25,11 @@ func (t *Transport) RecordAgents(data string, services []string) error {
 	if len(services) == 0 {
 		return nil
 	}
-	err := os.MkdirAll(r.dir, 0o700)
+	err := durable.MkdirAll(r.dir, 0o700)
 	for _, service := range r.services {
 		err = errors.Join(err, os.WriteFile(filepath.Join(r.dir, filepath.Base(service)), nil, 0o600))
 	}
-	return err
+	return errors.Join(err, durable.SyncDir(r.dir))
 }
 
 // Agents returns the configured agents, and then those of earlier runs. Deleting a marker takes effect immediately.
