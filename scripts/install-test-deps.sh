@@ -63,6 +63,8 @@ fi
 if [ "$scope" = deep ] || [ "$scope" = deploy ]; then
 	# Networks that a test cuts, in namespaces of its own.
 	command -v ip >/dev/null || [ -x /usr/sbin/ip ] || [ -x /sbin/ip ] || missing+=(iproute2)
+	# File system images, whose power a test cuts.
+	command -v mkfs.ext4 >/dev/null || [ -x /usr/sbin/mkfs.ext4 ] || [ -x /sbin/mkfs.ext4 ] || missing+=(e2fsprogs)
 	# The package creates a user, and systemd rates its units.
 	command -v useradd >/dev/null || [ -x /usr/sbin/useradd ] || missing+=(passwd)
 	command -v systemd-analyze >/dev/null || missing+=(systemd)

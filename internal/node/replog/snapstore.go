@@ -16,6 +16,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft"
+
+	"github.com/assent-tx/assent/internal/fault/failpoint"
 )
 
 // A snapshot is a single file, which is written completely and synced before it is renamed into place:
@@ -362,6 +364,7 @@ func (k *snapSink) Close() error {
 		if _, err := k.file.Write(b); err != nil {
 			return err
 		}
+		failpoint.Here("snapshot:written")
 		return k.file.Sync()
 	}
 	if err := tail(); err != nil {
@@ -374,9 +377,11 @@ func (k *snapSink) Close() error {
 	if err := k.store.disk.Rename(k.tmp, k.store.path(k.id)); err != nil {
 		return err
 	}
+	failpoint.Here("snapshot:renamed")
 	if err := syncDir(k.store.disk, k.store.dir); err != nil {
 		return err
 	}
+	failpoint.Here("snapshot:stored")
 	k.store.endsAt(k.index, k.term)
 	return k.store.prune()
 }

@@ -115,8 +115,12 @@ func (r *receiver) list(name string) []string {
 }
 
 // newGrowth prepares three nodes, which open starts.
-func newGrowth(t *testing.T, flags ...string) *growth {
-	c := clusterOf(t, serveproc.NewPlainCluster, 1, flags...)
+func newGrowth(t *testing.T, flags ...string) *growth { return newGrowthOf(t, 3, flags...) }
+
+func newGrowthOf(t *testing.T, nodes int, flags ...string) *growth {
+	c := clusterOf(t, func(binary, dir string, _ int, flags ...string) (*serveproc.Cluster, error) {
+		return serveproc.NewPlainCluster(binary, dir, nodes, flags...)
+	}, 1, flags...)
 	ctx, cancel := context.WithTimeout(t.Context(), growthTimeout)
 	t.Cleanup(cancel)
 	r := &receiver{blocked: map[string]bool{}, seen: map[string]bool{}, lists: map[string][]string{}}
