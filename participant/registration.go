@@ -20,7 +20,9 @@ type Registration struct {
 
 	Actions map[string]ActionEndpoints `json:"actions,omitempty"` // by name
 
-	LockPartitions uint32 `json:"lock_partitions,omitempty"` // number of shards that share its keys' locks; 0 means 1
+	// LockPartitions is the number of shards that share the service's locks, by the first segment of each key.
+	// 0 keeps the registered value, which is 1 for a new service.
+	LockPartitions uint32 `json:"lock_partitions,omitempty"`
 
 	// Identity identifies the data behind the service. It is at most 64 printable ASCII characters,
 	// generated randomly once and stored with the data. Registering the same name with another identity

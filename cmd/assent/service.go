@@ -53,7 +53,7 @@ type servicePutCmd struct {
 	Resource       []string      `placeholder:"NAME" help:"Resource that the service offers; repeatable."`
 	Isolation      string        `placeholder:"WHO" help:"coordinator (default) or participant."`
 	RequireKeys    bool          `help:"Reject operations that declare no key."`
-	LockPartitions uint32        `placeholder:"N" help:"Number of shards that the service's locks are spread over, by the first segment of each key (default: 1)."`
+	LockPartitions uint32        `placeholder:"N" help:"Number of shards that the service's locks are spread over, by the first segment of each key. It is kept if omitted; a new service has 1."`
 	MaxInFlight    uint32        `placeholder:"N" help:"Maximum number of concurrent calls."`
 	CallsPerSecond *float64      `placeholder:"N" help:"Calls a second that the service accepts from the whole cluster, such as 20 or 0.5. It is kept if omitted; 0 removes it."`
 	PrepareTimeout time.Duration `placeholder:"D" help:"Timeout for one prepare attempt."`
@@ -92,8 +92,8 @@ A service prepares operations, has actions, or both. The file for --operations l
     book: {params: {room: string}, locks: [{key: "room/{room}", mode: shared}]}
 
 For a registered service, the endpoints, actions and limits are replaced immediately; any that
-you omit are removed. The identity of the service's data and its declared rate are kept.
-With no other setting, --calls-per-second changes only the rate.`
+you omit are removed. The identity of the service's data, its lock partitions and its declared
+rate are kept. With no other setting, --calls-per-second changes only the rate.`
 }
 
 // Run registers the service, or replaces its registration.

@@ -5420,7 +5420,8 @@ type PutServiceRequest struct {
 	// Absent: the server's defaults.
 	Limits *ServiceLimits `protobuf:"bytes,7,opt,name=limits,proto3" json:"limits,omitempty"`
 	// The number of shards across which its locks are spread, by the first segment of each key: 1 to
-	// 1024. Absent: 1. A lock on the whole service is acquired in every one.
+	// 1024. Absent: the stored value, or 1 for a new service. A lock on the whole service is
+	// acquired in every one.
 	LockPartitions uint32 `protobuf:"varint,8,opt,name=lock_partitions,proto3" json:"lock_partitions,omitempty"`
 	// Identifies the data behind the service: at most 64 printable ASCII characters without spaces,
 	// generated once and stored with the data. Once an identity is known, every call carries it, and

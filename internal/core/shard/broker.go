@@ -19,8 +19,10 @@ func (s *Shard) acceptBroker(ev *AcceptBroker) {
 }
 
 // serviceRejection returns the error for a rejected change of the registry.
-func serviceRejection(e *txn.Effect) *reason.Error {
+func (s *Shard) serviceRejection(e *txn.Effect) *reason.Error {
 	switch {
+	case e.Reason == reason.InvalidService:
+		return s.generationRejection(e.Service)
 	case e.Reason == reason.LostCommitsChanged:
 		return reason.New(e.Reason, "read the list again: assent service verify "+e.Name+" --list",
 			"the count does not match: service %q lists %d", e.Name, len(e.Service.Verification.Lost))

@@ -351,7 +351,7 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) {
 		n, _ := strconv.Atoi(arg(0))
 		s.step(&Cancel{Token: Token(n), ID: id(arg(1)), Name: arg(1)})
 	case "put-service":
-		v := &txn.Service{Name: arg(0), Capabilities: txn.Tombstone}
+		v := &txn.Service{Name: arg(0), PrepareURL: "prepare", Capabilities: txn.Tombstone}
 		if d.HasArg("one_phase") {
 			v.Capabilities |= txn.OnePhase
 		}

@@ -65,7 +65,7 @@ func TestRegistrationThatKeepsTheRateIsARenewal(t *testing.T) {
 	}{{KeepRate, 0, true}, {SetRate, 0.5, true}, {SetRate, 20, false}, {SetRate, 0, false}} {
 		put := *v.FindInstance("a")
 		put.RateChange, put.CallsPerSecond = c.change, c.rate
-		if v.Renews(&put) != c.renews {
+		if v.Renews(&put, LevelDeclaredRate) != c.renews {
 			t.Errorf("%+v", c)
 		}
 	}

@@ -106,12 +106,13 @@ func FuzzApply(f *testing.F) {
 		f.Add(entryOf(c)[HeaderBytes:])
 	}
 	f.Add(bytes.Join(oneOfEach(), nil))
-	for _, c := range slices.Concat(newerOfEach(), spreadOfEach(), actionsOfEach(), ownedOfEach(), level8OfEach(), level9OfEach(), level10OfEach(), level11OfEach(), level12OfEach(), level13OfEach(), level14OfEach(), level15OfEach(), orderLaterOfEach(), rateOfEach(), schemaOfEach(), level17OfEach()) {
+	for _, c := range slices.Concat(newerOfEach(), spreadOfEach(), actionsOfEach(), ownedOfEach(), level8OfEach(), level9OfEach(), level10OfEach(), level11OfEach(), level12OfEach(), level13OfEach(), level14OfEach(), level15OfEach(), orderLaterOfEach(), rateOfEach(), schemaOfEach(), level17OfEach(), level18OfEach()) {
 		f.Add(entryOf(c)[HeaderBytes:])
 	}
 	f.Add(bytes.Join(newerOfEach(), nil))
 	f.Add(bytes.Join(level12OfEach(), nil))
 	f.Add(bytes.Join(level17OfEach(), nil))
+	f.Add(bytes.Join(level18OfEach(), nil))
 	check := func(t *testing.T, s *State, commands []byte) {
 		var effects []Effect
 		err := s.Apply(s.Applied()+1, 1, entryOf(commands), &effects)
@@ -358,7 +359,7 @@ func TestRestoreRejectsStrayLocks(t *testing.T) {
 
 // An entry truncated inside a command halts the replica.
 func TestTruncatedEntriesHalt(t *testing.T) {
-	for i, c := range slices.Concat(oneOfEach(), newerOfEach(), spreadOfEach(), actionsOfEach(), ownedOfEach(), level8OfEach(), level9OfEach(), level10OfEach(), level11OfEach(), level12OfEach(), level13OfEach(), level14OfEach(), level15OfEach(), orderLaterOfEach(), rateOfEach(), schemaOfEach(), level17OfEach()) {
+	for i, c := range slices.Concat(oneOfEach(), newerOfEach(), spreadOfEach(), actionsOfEach(), ownedOfEach(), level8OfEach(), level9OfEach(), level10OfEach(), level11OfEach(), level12OfEach(), level13OfEach(), level14OfEach(), level15OfEach(), orderLaterOfEach(), rateOfEach(), schemaOfEach(), level17OfEach(), level18OfEach()) {
 		for n := 1; n < len(c); n++ {
 			s := New(0, 3)
 			s.level = Level

@@ -35,9 +35,10 @@ func (v *Service) Offered() *Service {
 	return &all
 }
 
-// OfferedWith returns what Offered would return after the registration put was applied.
-func (v *Service) OfferedWith(put *Service) *Service {
-	return v.offeredBy(v.instancesWith(put))
+// OfferedWith returns what Offered would return after the registration put was applied at the given level.
+func (v *Service) OfferedWith(put *Service, level uint32) *Service {
+	old, next := v.aligned(put, level)
+	return old.offeredBy(old.instancesWith(next))
 }
 
 // OfferedWithout returns what Offered would return after the named instance was removed. A service with a single

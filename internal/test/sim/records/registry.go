@@ -38,7 +38,7 @@ func (g *Generator) registry() []byte {
 func (g *Generator) registration(name string) *txn.Service {
 	instance := pick(g, "", "", "", "i1", "i2")
 	url := "http://" + name + instance
-	return &txn.Service{
+	v := &txn.Service{
 		CallsPerSecond: pick(g, 0, 0.5, 20), RateChange: rarely(g, pick(g, txn.SetRate, txn.SetOnlyRate)),
 		Name: name, Instance: instance, CommitURL: url, Resources: []string{"r"}, Isolated: g.chance(15),
 		ExecuteURL: rarely(g, url), InDoubtURL: rarely(g, url), VoteURL: rarely(g, url),
@@ -49,6 +49,16 @@ func (g *Generator) registration(name string) *txn.Service {
 		}}),
 		Operations: rarely(g, []byte(pick(g, "v1", "v2"))), Zone: rarely(g, "z"), OwnWatermark: g.chance(5), RequireOutcome: g.chance(5),
 	}
+	// The entry's index selects these fields, which is as good as a draw.
+	index := g.State.Applied()
+	if index%2 == 0 {
+		v.PrepareURL = url
+	}
+	if index%5 == 0 {
+		v.Capabilities = txn.OnePhase
+	}
+	v.KeepsPartitions = index%3 == 0 && g.State.Level() >= txn.LevelFirstOperation
+	return v
 }
 
 // membership returns a record about the members or about the shard itself.

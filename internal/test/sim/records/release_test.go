@@ -42,7 +42,7 @@ func TestLatestReleaseAppliesTheSameBytes(t *testing.T) {
 				w.compare(l, released[i])
 			}
 		})
-	}).MustMeet(situations...)
+	}).MustMeet(SagaWounded, Deadlocked, ClaimWounded, GrantedPaused)
 }
 
 // recordUpTo runs the seed and returns its logs. A restore starts new logs, which are left out if it raises them above the level.

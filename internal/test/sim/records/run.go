@@ -21,6 +21,7 @@ var (
 	Deadlocked    = situations.New("a deadlock was broken")
 	ClaimWounded  = situations.New("a claim of another home was asked to yield")
 	GrantedPaused = situations.New("a paused shard granted a step its locks")
+	Widened       = situations.New("a service gained a capability within its generation")
 )
 
 // world is one run. Its shards exchange no messages: each generator invents those of the other shard.
@@ -97,11 +98,13 @@ func (w *world) commit(g *Generator, entry []byte) {
 	}
 	w.Mix(uint64(crc32.ChecksumIEEE(entry)))
 	var effects []txn.Effect
+	services := g.State.Services()
 	if err := w.apply(g, g.State.Applied()+1, entry, &effects); err != nil {
 		w.Fail("shard %d: %v", g.shard, err)
 	}
 	w.MixOutput(effects)
 	g.NoteHashes(effects)
+	w.checkCapabilities(g.State, services)
 	for _, e := range effects {
 		switch {
 		case e.Kind == txn.EffectWounded && e.Txn != nil && e.Txn.Undoable():
@@ -112,6 +115,20 @@ func (w *world) commit(g *Generator, entry []byte) {
 			w.Hit(ClaimWounded)
 		case e.Kind == txn.EffectStepGranted && g.State.Paused():
 			w.Hit(GrantedPaused)
+		}
+	}
+}
+
+// checkCapabilities compares the services with their entries from before a log entry. Open branches may rely on
+// one-phase commit, so a generation must never lose it.
+func (w *world) checkCapabilities(s *txn.State, before []*txn.Service) {
+	for _, old := range before {
+		switch v := s.Service(old.Name); {
+		case v == nil || v.Generation != old.Generation || v.Capabilities == old.Capabilities:
+		case s.Level() < txn.LevelFirstOperation || old.Capabilities&^v.Capabilities&txn.OnePhase != 0:
+			w.Fail("at level %d, the capabilities of %s changed from %d to %d", s.Level(), v.Name, old.Capabilities, v.Capabilities)
+		default:
+			w.Hit(Widened)
 		}
 	}
 }

@@ -362,9 +362,13 @@ func (c *clients) resolve(h *home, id txnid.ID) {
 func (c *clients) put(h *home, p *participant) {
 	q := c.ask(h, &request{kind: reqPut, name: p.name})
 	c.w.trace("put", p.name, txnid.ID{}, uint64(q.token))
+	prepareURL := "p"
+	if q.token%3 == 0 { // a version that has only actions, after which capabilities can change within the generation
+		prepareURL = ""
+	}
 	h.step(&shard.PutService{Token: q.token, Service: &txn.Service{
 		Name:             p.name,
-		PrepareURL:       "p",
+		PrepareURL:       prepareURL,
 		CommitURL:        "c",
 		RollbackURL:      "r",
 		Capabilities:     p.caps,
