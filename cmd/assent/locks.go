@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -28,7 +29,7 @@ func (*locksCmd) Help() string {
 	return `Lists the holders and waiters of each key, in the order in which they are served. Modes: S
 is shared, X is exclusive, U is update (read now, write later), and C is commute (held by
 many reservations at once); IS, IX, SIX and UIX are intention locks on the segments
-above a key.
+above a key. With several shards, a key has rows for each shard that locks it.
 
   assent locks --waited
   assent locks --service bank-a --key accounts/1`
@@ -45,19 +46,40 @@ func (c *locksCmd) Run(ctx context.Context, std *streams) error {
 	if c.Waited {
 		q.Set("waited", "true")
 	}
-	response, err := c.client().do(ctx, http.MethodGet, "/v1/locks?"+q.Encode(), nil)
+	api := c.client()
+	response, err := api.do(ctx, http.MethodGet, "/v1/locks?"+q.Encode(), nil)
 	if err != nil {
 		return err
 	}
-	return show(&c.clientFlags, std.out, response, locksText)
+	return show(&c.clientFlags, std.out, response, func(out io.Writer, list *rest.LockList) {
+		locksText(out, list, len(list.Locks) > 0 && hasSeveralShards(ctx, api, list))
+	})
 }
 
-func locksText(out io.Writer, list *rest.LockList) {
+// hasSeveralShards asks the cluster only if the list does not show the answer. If that request fails, the locks are
+// still worth printing, and they are all in shard 0.
+func hasSeveralShards(ctx context.Context, api *client, list *rest.LockList) bool {
+	if slices.ContainsFunc(list.Locks, func(l rest.LockInfo) bool { return l.Shard > 0 }) {
+		return true
+	}
+	response, err := api.do(ctx, http.MethodGet, clusterPath, nil)
+	if err != nil {
+		return false
+	}
+	cluster, err := read[rest.Cluster](response)
+	return err == nil && cluster.Shards > 1
+}
+
+func locksText(out io.Writer, list *rest.LockList, withShard bool) {
 	if len(list.Locks) == 0 {
 		fmt.Fprintln(out, "no matching locks")
 		return
 	}
-	w := table(out, "SERVICE", "KEY", "", "MODE", "TRANSACTION", "AGE SINCE", "HERE SINCE")
+	headings := []string{"SERVICE", "KEY", "", "MODE", "TRANSACTION", "AGE SINCE", "HERE SINCE"}
+	if withShard {
+		headings = append(headings, "SHARD")
+	}
+	w := table(out, headings...)
 	at := func(t rest.Time) string {
 		if t.IsZero() {
 			return ""
@@ -70,12 +92,14 @@ func locksText(out io.Writer, list *rest.LockList) {
 		if key == "" {
 			key = "(whole service)"
 		}
-		for _, h := range l.Holders {
-			row(w, l.Service, key, "holds", h.Mode, h.Transaction, at(h.Age), at(h.Since))
+		rows := func(verb string, owners []rest.LockOwner) {
+			for _, o := range owners {
+				cells := []string{l.Service, key, verb, o.Mode, o.Transaction, at(o.Age), at(o.Since), fmt.Sprint(l.Shard)}
+				row(w, cells[:len(headings)]...)
+			}
 		}
-		for _, h := range l.Waiters {
-			row(w, l.Service, key, "waits", h.Mode, h.Transaction, at(h.Age), at(h.Since))
-		}
+		rows("holds", l.Holders)
+		rows("waits", l.Waiters)
 	}
 	_ = w.Flush() // writes to a buffer, so it cannot fail
 	if list.NextPageToken != "" {

@@ -10,7 +10,7 @@ const (
 	stepAnswer    = `{"transaction":` + interactiveTx + `,"results":[{"balance":7},null]}`
 	victimTx      = `{"id":"` + someID + `","state":"aborted","abort":{"reason":"DEADLOCK","message":"x waits"},"branches":[],"interactive":true}`
 	someLocks     = `{"locks":[{"service":"a","shard":0,"holders":[{"transaction":"` + someID + `","mode":"IX","age":"2026-11-23T15:54:45.361Z"}],"waiters":[]},
-		{"service":"a","key":"k","shard":0,"holders":[],"waiters":[{"transaction":"` + someID + `","mode":"U","since":"2026-11-23T15:54:45.361Z"}]}],"next_page_token":"a/k"}`
+		{"service":"a","key":"k","shard":1,"holders":[],"waiters":[{"transaction":"` + someID + `","mode":"U","since":"2026-11-23T15:54:45.361Z"}]}],"next_page_token":"a/k"}`
 	someDeadlocks = `{"deadlocks":[{"at":"2026-11-23T15:54:45.361Z","shard":0,"victim":"` + someID + `","restarted":true,"cycle":[{"transaction":"x","service":"a","key":"k","mode":"X","waits_for":"y"}]}]}`
 )
 
