@@ -121,6 +121,15 @@ func level17State(t *testing.T, shard int) *State {
 	return s
 }
 
+// level18State has a service with three lock partitions that has gained its first operation. Level 18 has no snapshot
+// format of its own.
+func level18State(t *testing.T) *State {
+	old := mailer("old")
+	old.Partitions = 3
+	return withEntry(t, New(0, 3), AppendLevel(nil, LevelFirstOperation), putOf(old),
+		putOf(omittingPartitions(preparingMailer("new", sdkCapabilities))), putOf(omittingPartitions(mailer("other"))))
+}
+
 func TestLaterLevelsAreAppliedAsReleased(t *testing.T) {
 	for _, release := range []struct {
 		commit, file string // a golden file, and the git commit whose code wrote it
@@ -136,6 +145,7 @@ func TestLaterLevelsAreAppliedAsReleased(t *testing.T) {
 		{"776d22f6", "snapshot-v18.bin", level16State(t)},
 		{"1a63d8cc", "snapshot-v19.bin", level17State(t, 0)},
 		{"1a63d8cc", "snapshot-v19-shard1.bin", level17State(t, 1)},
+		{"6053f7b9", "snapshot-v19-level18.bin", level18State(t)},
 	} {
 		t.Run(release.commit, func(t *testing.T) {
 			released, err := os.ReadFile("testdata/golden/" + release.file)
