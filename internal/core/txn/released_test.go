@@ -145,7 +145,7 @@ func TestLaterLevelsAreAppliedAsReleased(t *testing.T) {
 		{"776d22f6", "snapshot-v18.bin", level16State(t)},
 		{"1a63d8cc", "snapshot-v19.bin", level17State(t, 0)},
 		{"1a63d8cc", "snapshot-v19-shard1.bin", level17State(t, 1)},
-		{"6053f7b9", "snapshot-v19-level18.bin", level18State(t)},
+		{"83f90bc3", "snapshot-v19-level18.bin", level18State(t)},
 	} {
 		t.Run(release.commit, func(t *testing.T) {
 			released, err := os.ReadFile("testdata/golden/" + release.file)
