@@ -46,8 +46,11 @@ type Outage struct {
 func (v *Supervisor) Outage() (outage Outage, down bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	down = !v.since.IsZero() && (v.server == nil || !v.server.getsCalls())
-	return Outage{Service: v.settings.Service, Since: v.since, Error: v.lastError}, down
+	outage = Outage{Service: v.settings.Service, Since: v.since, Error: v.lastError}
+	if v.since.IsZero() { // a node responds shortly before it starts its agents
+		outage.Since = time.Now()
+	}
+	return outage, v.server == nil || !v.server.getsCalls()
 }
 
 // Started reports whether the agent has registered, and the database has accepted all of the agent's operations. Once

@@ -32,6 +32,7 @@ type shared struct {
 // broker implements publish.Broker and participant.FenceStore.
 type broker struct {
 	*shared
+	target     *target
 	lanes      [laneCount]*lane
 	fence      *participant.Fence
 	suspects   *suspects

@@ -31,6 +31,15 @@ func (ts *topics) openMarkerTopic(ctx context.Context) error {
 			t, err = ts.lookup(ctx, ts.marker)
 		}
 	}
+	if err := ts.checkMarkerTopic(t, err); err != nil {
+		return err
+	}
+	ts.markerID = t.id
+	return nil
+}
+
+// checkMarkerTopic checks the results of a lookup of the marker topic.
+func (ts *topics) checkMarkerTopic(t *topic, err error) error {
 	switch {
 	case errors.Is(err, kerr.TopicAuthorizationFailed),
 		err == nil && (!t.allows(kmsg.ACLOperationRead) || !t.allows(kmsg.ACLOperationWrite) || t.settings == nil):
@@ -44,7 +53,6 @@ func (ts *topics) openMarkerTopic(ctx context.Context) error {
 		return configErrorf("the marker topic %q has %d partitions: give it %d, or choose another --marker-topic",
 			ts.marker, len(t.partitions), laneCount)
 	}
-	ts.markerID = t.id
 	return nil
 }
 

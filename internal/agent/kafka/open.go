@@ -67,7 +67,7 @@ func (s *Settings) open(ctx context.Context, env *agent.Environment) (*broker, e
 	if err != nil {
 		return nil, t.Redact(err)
 	}
-	b := &broker{suspects: newSuspects(), received: received{watermarks: make(map[source]string)}, shared: &shared{
+	b := &broker{target: t, suspects: newSuspects(), received: received{watermarks: make(map[source]string)}, shared: &shared{
 		options: options, topics: newTopics(client, marker, s.AllowJSONNull, log), metrics: newMetrics(),
 		log: log, fencedWarning: rate.Sometimes{Interval: time.Minute}, markersWarning: rate.Sometimes{Interval: time.Hour},
 	}}

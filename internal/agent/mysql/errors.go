@@ -27,6 +27,7 @@ const (
 	codeUnknownDatabase    = 1049
 	codeShutdown           = 1053
 	codeTableFull          = 1114 // how InnoDB reports a full disk
+	codeNoThread           = 1135
 	codeTableAccessDenied  = 1142
 	codeColumnAccessDenied = 1143
 	codeEngineUnsupported  = 1178 // SAVEPOINT after any use of an Aria table

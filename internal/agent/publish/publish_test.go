@@ -151,6 +151,7 @@ type brokerFunc func(*Operation[queue]) error
 func (f brokerFunc) Validate(_ context.Context, op *Operation[queue]) error { return f(op) }
 func (f brokerFunc) Publish(_ context.Context, op *Operation[queue]) error  { return f(op) }
 func (brokerFunc) ID() string                                               { return "test:1" }
+func (brokerFunc) CheckRestart(context.Context) error                       { return nil }
 func (brokerFunc) Ping(context.Context) error                               { return nil }
 func (brokerFunc) Close()                                                   {}
 

@@ -29,6 +29,8 @@ const Action = "publish"
 // A Broker that keeps records of what it has published also has the method Identity() string, which
 // identifies those records.
 type Broker[D Destination] interface {
+	agent.RestartChecker
+
 	// ID identifies the broker, or is empty if the agent cannot determine the id. The id is the same for all nodes of a
 	// cluster and survives restarts. The other methods fail with ErrReplaced rather than use a broker with another id.
 	ID() string
@@ -112,6 +114,9 @@ func (p *Publisher[D]) Registration(baseURL string) participant.Registration {
 
 // Ping lets an agent that gets no messages report an outage.
 func (p *Publisher[D]) Ping(ctx context.Context) error { return p.broker.Ping(ctx) }
+
+// CheckRestart implements agent.RestartChecker.
+func (p *Publisher[D]) CheckRestart(ctx context.Context) error { return p.broker.CheckRestart(ctx) }
 
 // Validate implements participant.ActionResource.
 func (p *Publisher[D]) Validate(ctx context.Context, c *participant.Call) error {

@@ -29,6 +29,7 @@ type database struct {
 	cleanupSource
 
 	service, prefix string
+	options         goredis.Options // as they were before client was created
 	client          *goredis.Client
 	pipeline        *pipeline
 	fence           *participant.Fence
@@ -62,8 +63,9 @@ func (s *Settings) Open(ctx context.Context, env *agent.Environment) (agent.Back
 	password := s.watchPassword(options, log)
 	d := &database{
 		service: env.Service, prefix: cmp.Or(s.Prefix, defaultPrefix), watchdog: watchdog, password: password,
-		client: goredis.NewClient(options), metrics: newMetrics(env.Metrics), log: log,
+		options: *options, metrics: newMetrics(env.Metrics), log: log,
 	}
+	d.client = goredis.NewClient(options)
 	d.Source = evidence.NewSource(d.readEvidence)
 	d.cleanupSource = cleanup.NewSource(func() cleanup.Failure { return cleanup.Of(d.fence) })
 	d.pipeline = startPipeline(ctx, d.client, aof, s.TrustSettings)

@@ -44,8 +44,12 @@ func (c *Catalog) checkOperation(ctx context.Context, name string, t *template) 
 	if err := c.facts.createFor(ctx, c.dialect, t); err != nil {
 		return fmt.Errorf("operation %s: %w: %w", name, ErrUnchecked, err)
 	}
+	return t.checkStatements(ctx, name, c.check)
+}
+
+func (t *template) checkStatements(ctx context.Context, name string, check CheckFunc) error {
 	for _, s := range t.allStatements {
-		if err := s.check(ctx, name, c.check); err != nil {
+		if err := s.check(ctx, name, check); err != nil {
 			return err
 		}
 	}

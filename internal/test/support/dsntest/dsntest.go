@@ -1,4 +1,5 @@
 // Package dsntest provides a DSN file that a test can replace under a running agent, as a secret manager does.
+// It also checks whether that agent could log in again.
 package dsntest
 
 import (
