@@ -45,6 +45,17 @@ func (agents nodeAgents) localCommitsOff() bool {
 	return slices.ContainsFunc(agents, (*agent.Supervisor).LocalCommitsOff)
 }
 
+// checkRestart checks all agents in parallel, and returns the error of the first that could not start again.
+func (agents nodeAgents) checkRestart(ctx context.Context) error {
+	errs := make([]error, len(agents))
+	var all sync.WaitGroup
+	for i, a := range agents {
+		all.Go(func() { errs[i] = a.CheckRestart(ctx) })
+	}
+	all.Wait()
+	return cmp.Or(errs...)
+}
+
 // startAgents runs the configured agents in this process until ctx is done or stop is called. stop waits
 // for them to exit.
 //

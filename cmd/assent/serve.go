@@ -69,11 +69,11 @@ func (c *serveCmd) Run(ctx context.Context, std *streams, parsed *kong.Context) 
 	if err != nil {
 		return err
 	}
+	agents := c.nodeAgents()
 	if slices.Equal(parsed.Args, os.Args[1:]) { // otherwise the command runs inside another program
-		cfg.Cluster.CheckRestart = func(ctx context.Context) error { return restart.check(ctx, &cfg) }
+		cfg.Cluster.CheckRestart = func(ctx context.Context) error { return restart.check(ctx, &cfg, agents) }
 	}
 	cfg.MemoryBytes = c.limitMemory(log)
-	agents := c.nodeAgents()
 	cfg.Cluster.AgentsDown = agents.down
 	cfg.API.AgentsStarted, cfg.API.LocalCommitsOff = agents.started, agents.localCommitsOff
 	cfg.Node.Tracer = newTracer(ctx, "assent", c.Node, log)
@@ -107,7 +107,7 @@ func (c *serveCmd) Run(ctx context.Context, std *streams, parsed *kong.Context) 
 		stop() // a second signal now terminates the process immediately
 		log.Info("shutting down: waiting for in-flight requests", "within", c.ShutdownTimeout)
 	case <-node.Driver.Outgrown():
-		if err := storeGrowth(ctx, node, func() { stopAgents(agentlink.ErrRestarting) }, logFailed); err != nil {
+		if err := storeGrowth(ctx, node, func() { stopAgents(agentlink.ErrRestarting) }, logFailed, log); err != nil {
 			return &exitError{exitUnknown, err}
 		}
 		cfg.Node.Tracer.Close()

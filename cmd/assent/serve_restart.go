@@ -99,8 +99,8 @@ func (c *serveCmd) newRestarter(parsed *kong.Context) *restarter {
 	return r
 }
 
-// check returns an error unless a restart would lead to the same node, whose configuration is cfg.
-func (r *restarter) check(ctx context.Context, cfg *node.Config) error {
+// check returns an error unless a restart would lead to the same node, whose configuration is cfg, with the same agents.
+func (r *restarter) check(ctx context.Context, cfg *node.Config, agents nodeAgents) error {
 	if r.err != nil {
 		return r.err
 	}
@@ -133,7 +133,7 @@ func (r *restarter) check(ctx context.Context, cfg *node.Config) error {
 			return fmt.Errorf("the setting %q has changed since the node started: undo that, or restart the node first", name)
 		}
 	}
-	return nil
+	return agents.checkRestart(ctx)
 }
 
 // checkReachableAfterRestart finds the problems that do not stop a start, but that break new connections.
@@ -156,22 +156,42 @@ func checkReachableAfterRestart(cfg *node.Config) error {
 	return nil
 }
 
+// stopGrace is how long a restart waits for the node and its agents to stop, once the growth is stored.
+const stopGrace = 200 * time.Millisecond
+
 // storeGrowth converts an outgrown node's directory, and stops the node and its agents. A signal does not interrupt it.
-func storeGrowth(ctx context.Context, n *node.Node, stopAgents func(), logFailed <-chan error) error {
-	stored := make(chan error, 1)
+//
+// A frozen database blocks its agent's stop, and also the node's, which waits for calls to that agent. Both are abandoned
+// after stopGrace, so the caller must end or replace the process. That ends their goroutines and connections before any
+// successor starts, just like a crash, from which nodes and agents recover anyway.
+func storeGrowth(ctx context.Context, n grownNode, stopAgents func(), logFailed <-chan error, log *slog.Logger) error {
+	stored, stopped := make(chan error, 1), make(chan struct{})
 	go func() {
+		defer close(stopped)
 		var agents sync.WaitGroup
 		agents.Go(stopAgents)
-		err := n.StoreGrowth(context.WithoutCancel(ctx))
+		stored <- n.StoreGrowth(context.WithoutCancel(ctx))
+		_ = n.Close() // only closing the log can fail, and StoreGrowth has done that or failed
 		agents.Wait()
-		stored <- err
 	}()
+	var err error
 	select {
-	case err := <-stored:
-		return err
-	case err := <-logFailed: // the disk may be hung
+	case err = <-stored:
+	case err = <-logFailed: // the disk may be hung
 		return fmt.Errorf("the log failed: %w", err)
 	}
+	select {
+	case <-stopped:
+	case <-time.After(stopGrace):
+		log.Info("not waiting any longer for the node and its agents to stop")
+	}
+	return err
+}
+
+// grownNode is the part of a node that storeGrowth uses.
+type grownNode interface {
+	StoreGrowth(ctx context.Context) error
+	Close() error
 }
 
 // exec replaces the process, which keeps its id, so a service manager sees no exit. It returns nil instead if a signal has

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -82,4 +83,27 @@ func TestSignalPreventsTheRestart(t *testing.T) {
 	}
 	signals <- syscall.SIGTERM
 	testkit.NoError(t, r.exec(signals, log))
+}
+
+// stuckNode stores its growth with the given result, and does not close until it is released.
+type stuckNode struct {
+	stored   error
+	released chan struct{}
+}
+
+func (n stuckNode) StoreGrowth(context.Context) error { return n.stored }
+
+func (n stuckNode) Close() error {
+	<-n.released
+	return nil
+}
+
+func TestGrowthAbandonsWhatDoesNotStop(t *testing.T) {
+	for _, want := range []error{nil, os.ErrPermission} {
+		n := stuckNode{want, make(chan struct{})}
+		if err := storeGrowth(t.Context(), n, func() { <-n.released }, nil, slog.New(slog.DiscardHandler)); !errors.Is(err, want) {
+			t.Errorf("got %v, want %v", err, want)
+		}
+		close(n.released)
+	}
 }

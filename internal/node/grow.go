@@ -10,9 +10,9 @@ import (
 	"github.com/assent-tx/assent/internal/node/replog"
 )
 
-// StoreGrowth converts the data directory to the cluster's new number of shards, and closes the node. Call it when
-// Driver.Outgrown is closed, and then start a new node on the directory. After an error or a crash, that node is outgrown
-// again.
+// StoreGrowth converts the data directory to the cluster's new number of shards, and stops the log and the API. It
+// waits for no participant. Call it when Driver.Outgrown is closed. Then close the node or end its process, and start a new
+// node on the directory. After an error or a crash, that node is outgrown again.
 func (m *Node) StoreGrowth(ctx context.Context) error {
 	failpoint.Here("grow:applied")
 	shards, seeds := m.Driver.LoggedShards(), logSeeds(m.Driver.Seeds())
@@ -27,7 +27,7 @@ func (m *Node) StoreGrowth(ctx context.Context) error {
 		cancel()                    // no request can make progress, so each responds at once
 		_ = m.API.Shutdown(expired) // an interrupted client retries
 	}
-	if err = errors.Join(err, m.Close()); err != nil {
+	if err != nil {
 		return fmt.Errorf("grow to %d shards: %w", shards, err)
 	}
 	return nil

@@ -191,7 +191,7 @@ func (c *Cluster) replicasAreMoving(r *running) bool {
 func (c *Cluster) doGrowCheck(ctx context.Context, d *driver.Driver, applied uint64) (growthReport, error) {
 	self := c.self.Member
 	if err := c.checkRestart(ctx); err != nil {
-		return growthReport{}, cannotGrow("restart", self, "every node restarts itself with its current binary and settings",
+		return growthReport{}, cannotGrow("restart", self, "every node restarts itself and its agents with its current binary and settings",
 			"could not start again: %v", err)
 	}
 	catchUp, cancel := context.WithTimeout(ctx, c.cfg.LagAfter)

@@ -70,7 +70,7 @@ func (w *world) restartGrown() {
 	for _, m := range running {
 		all.Go(func() {
 			<-m.Driver.Outgrown()
-			if err := errors.Join(m.StoreGrowth(w.t.Context()), m.start(1, w.members, "")); err != nil {
+			if err := errors.Join(m.StoreGrowth(w.t.Context()), m.Close(), m.start(1, w.members, "")); err != nil {
 				w.t.Error(m.name, err)
 			}
 		})
