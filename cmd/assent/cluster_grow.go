@@ -27,9 +27,9 @@ type clusterGrowCmd struct {
 // Help is shown by --help.
 func (*clusterGrowCmd) Help() string {
 	return `A cluster grows once, and that cannot be undone. All work pauses while the nodes restart themselves.
-The command is safe to repeat.
+The command warns about agents inside the nodes that do not come back. It is safe to repeat.
 
-Exit codes: 0 success; 3 the cluster may still be growing; 4 nothing was changed.`
+Exit codes: 0 the cluster has grown; 3 the cluster may still be growing; 4 nothing was changed.`
 }
 
 const (
@@ -37,7 +37,9 @@ const (
 	firstContactWait = 15 * time.Second
 	// minGrowRequestWait allows for the dry run and the snapshots of a large state on busy nodes.
 	minGrowRequestWait = 2 * time.Minute
-	maxListedServices  = 20
+	// agentsWait is how long the command waits for the agents inside the nodes. After that, assent status reports them.
+	agentsWait        = 15 * time.Second
+	maxListedServices = 20
 )
 
 // Run checks the cluster, asks for confirmation, requests the growth and waits for it.
@@ -65,13 +67,50 @@ func (c *clusterGrowCmd) Run(ctx context.Context, std *streams) error {
 		}
 		fmt.Fprintln(std.err, "the growth is committed, and continues even if this command stops")
 	}
-	if err := c.poll(ctx, std, func() (string, error) { return c.missingLeaders(ctx), nil }); err != nil {
+	if err := pollGrowth(ctx, std, c.Within, func() (string, error) { return c.missingLeaders(ctx), nil }); err != nil {
 		return err
 	}
-	if response, err = rest.Encode(rest.Growth{Shards: c.Shards, State: wire.GrowthComplete}); err != nil {
+	down := c.awaitAgents(ctx, std)
+	if response, err = rest.Encode(rest.Growth{Shards: c.Shards, State: wire.GrowthComplete, Changes: down}); err != nil {
 		return err
 	}
 	return show(&c.clientFlags, std.out, response, growthText)
+}
+
+// awaitAgents waits for the agents inside the nodes, and warns about those that are not back. That is no failure of the
+// command: the cluster has grown, and a script takes any other exit code to mean that it has not, or not yet.
+func (c *clusterGrowCmd) awaitAgents(ctx context.Context, std *streams) (down []rest.GrowthChange) {
+	var unknown error
+	_ = pollGrowth(ctx, std, min(agentsWait, c.Within), func() (waitsFor string, _ error) { // the warnings below report a timeout
+		down, unknown = c.agentsDown(ctx)
+		if refused, ok := errors.AsType[*rejection](unknown); ok && !refused.retryable() || unknown == nil && len(down) == 0 {
+			return "", nil
+		}
+		return "the nodes and their agents are starting", nil
+	})
+	if unknown != nil {
+		fmt.Fprintf(std.err, "warning: cannot tell whether the agents inside the nodes are back; see assent status: %v\n", unknown)
+	} else if len(down) > 0 {
+		fmt.Fprintln(std.err, "warning: not everything is back after the growth; see assent status")
+		listGrowthChanges(std.err, down)
+	}
+	return down
+}
+
+// agentsDown asks a grown cluster which agents inside its nodes are not serving.
+func (c *clusterGrowCmd) agentsDown(ctx context.Context) ([]rest.GrowthChange, error) {
+	response, err := c.client().do(ctx, http.MethodPost, clusterPath+":grow", rest.GrowBody{Shards: c.Shards, DryRun: true})
+	if err != nil {
+		return nil, err
+	}
+	growth, err := read[rest.Growth](response)
+	if err != nil {
+		return nil, err
+	}
+	if growth.State != wire.GrowthComplete {
+		return nil, errors.New("the node knows no leader of some shard")
+	}
+	return growth.Changes, nil
 }
 
 func confirmed(std *streams, question string) bool {
@@ -88,7 +127,7 @@ func (c *clusterGrowCmd) request(ctx context.Context, std *streams, dryRun bool)
 	flags.Wait = max(flags.Wait, min(minGrowRequestWait, c.Within))
 	body := rest.GrowBody{Shards: c.Shards, DryRun: dryRun}
 	begun, contacted, attempts := time.Now(), !dryRun, 0
-	err = c.poll(ctx, std, func() (waitsFor string, err error) {
+	err = pollGrowth(ctx, std, c.Within, func() (waitsFor string, err error) {
 		response, err = flags.client().withReason(c.Reason).do(ctx, http.MethodPost, clusterPath+":grow", body)
 		refused, responded := errors.AsType[*rejection](err)
 		contacted = contacted || responded
@@ -133,9 +172,9 @@ func (c *clusterGrowCmd) missingLeaders(ctx context.Context) string {
 	return ""
 }
 
-// poll repeats attempt until it has nothing to wait for, and prints each new reason to wait.
-func (c *clusterGrowCmd) poll(ctx context.Context, std *streams, attempt func() (waitsFor string, err error)) error {
-	until, shown := time.Now().Add(c.Within), ""
+// pollGrowth repeats attempt until it has nothing to wait for, and prints each new reason to wait.
+func pollGrowth(ctx context.Context, std *streams, within time.Duration, attempt func() (waitsFor string, err error)) error {
+	until, shown := time.Now().Add(within), ""
 	for {
 		waitsFor, err := attempt()
 		if waitsFor == "" {
@@ -160,16 +199,20 @@ func growthText(out io.Writer, g *rest.Growth) {
 		fmt.Fprintf(out, "the cluster is already growing to %d shards\n", g.Shards)
 	case wire.GrowthChecked:
 		fmt.Fprintf(out, "The cluster can grow to %d shards. This will change:\n\n", g.Shards)
-		for _, change := range g.Changes {
-			fmt.Fprintf(out, "  - %s\n", change.Message)
-			names := strings.Join(change.Services[:min(len(change.Services), maxListedServices)], ", ")
-			if more := len(change.Services) - maxListedServices; more > 0 {
-				names += fmt.Sprintf(" and %d more (see --check -o json)", more)
-			}
-			if names != "" {
-				fmt.Fprintf(out, "    Services: %s\n", names)
-			}
-		}
+		listGrowthChanges(out, g.Changes)
 		fmt.Fprint(out, "\nAll work pauses while the nodes restart. A cluster grows once, and that cannot be undone.\n")
+	}
+}
+
+func listGrowthChanges(out io.Writer, changes []rest.GrowthChange) {
+	for _, change := range changes {
+		fmt.Fprintf(out, "  - %s\n", change.Message)
+		names := strings.Join(change.Services[:min(len(change.Services), maxListedServices)], ", ")
+		if more := len(change.Services) - maxListedServices; more > 0 {
+			names += fmt.Sprintf(" and %d more (see --check -o json)", more)
+		}
+		if names != "" {
+			fmt.Fprintf(out, "    Services: %s\n", names)
+		}
 	}
 }

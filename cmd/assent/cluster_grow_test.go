@@ -16,6 +16,8 @@ func TestClusterGrowCommand(t *testing.T) {
 	var (
 		checked  = response{200, `{"shards":2,"state":"checked","changes":[{"kind":"agents","message":"Agents restart.","services":["a","b"]}]}`}
 		growing  = response{200, `{"shards":2,"state":"growing"}`}
+		grown    = response{200, `{"shards":2,"state":"grown"}`}
+		down     = response{200, `{"shards":2,"state":"grown","changes":[{"kind":"agent_down","message":"Agents are down.","services":["a"]}]}`}
 		rejected = response{409, refusedBy("CANNOT_GROW", "start it")}
 		starting = response{503, refusedBy("NOT_READY", "wait")}
 		unknown  = response{504, refusedBy("OUTCOME_UNKNOWN", "repeat")}
@@ -33,7 +35,24 @@ func TestClusterGrowCommand(t *testing.T) {
 	}{
 		"check": {flags: "--check --yes", responses: []response{checked}, requests: []string{check}, out: "Agents restart.\n    Services: a, b\n"},
 		"confirmed": {
-			stdin: " Yes\n", responses: []response{checked, growing, led}, requests: []string{check, grow, status}, out: done, err: "Agents restart.",
+			stdin: " Yes\n", responses: []response{checked, growing, led, grown}, requests: []string{check, grow, status, check},
+			out: done, err: "Agents restart.",
+		},
+		"an agent comes back": {
+			flags: "--yes -o json", responses: []response{checked, growing, led, down, grown},
+			requests: []string{check, grow, status, check, check}, out: `{"shards":2,"state":"grown"}`, err: "agents are starting",
+		},
+		"an agent stays down": {
+			flags: "--yes --within 0s", responses: []response{checked, growing, led, down},
+			requests: []string{check, grow, status, check}, out: done, err: "Agents are down.\n    Services: a\n",
+		},
+		"an agent stays down, for a script": {
+			flags: "--within 0s -o json", responses: []response{down, led, down},
+			requests: []string{check, status, check}, out: `"kind":"agent_down"`,
+		},
+		"token expires before the agents are back": {
+			flags: "--yes", responses: []response{checked, growing, led, {401, refusedBy("UNAUTHENTICATED", "")}},
+			requests: []string{check, grow, status, check}, out: done, err: "cannot tell",
 		},
 		"declined": {stdin: "no\n", responses: []response{checked}, requests: []string{check}, code: exitRefused, err: "nothing was changed"},
 		"no input": {responses: []response{checked}, requests: []string{check}, code: exitRefused, err: "--yes"},
@@ -42,16 +61,16 @@ func TestClusterGrowCommand(t *testing.T) {
 			responses: []response{{404, refusedBy("NOT_FOUND", "")}}, requests: []string{check}, code: exitRefused, err: "upgrade every node",
 		},
 		"lost responses": {
-			flags: "--yes -o json", responses: []response{checked, unknown, noNode, growing, led},
-			requests: []string{check, grow, grow, grow, status}, out: `{"shards":2,"state":"grown"}`,
+			flags: "--yes -o json", responses: []response{checked, unknown, noNode, growing, led, grown},
+			requests: []string{check, grow, grow, grow, status, check}, out: `{"shards":2,"state":"grown"}`,
 		},
 		"token expires after a lost response": {
 			flags: "--yes", responses: []response{checked, unknown, {401, refusedBy("UNAUTHENTICATED", "")}},
 			requests: []string{check, grow, grow}, code: exitUnknown, err: "may have begun",
 		},
 		"repeated during the restart": {
-			responses: []response{starting, growing, old, noNode, electing, led},
-			requests:  []string{check, check, status, status, status, status}, out: done, err: "1 of 2 shards",
+			responses: []response{starting, growing, old, noNode, electing, led, grown},
+			requests:  []string{check, check, status, status, status, status, check}, out: done, err: "1 of 2 shards",
 		},
 		"out of time": {
 			flags: "--yes --within 0s", responses: []response{checked, growing, electing}, requests: []string{check, grow, status},

@@ -7825,7 +7825,7 @@ type GrowClusterResponse struct {
 	// "checked": the dry run has passed. "growing": the growth is committed. "grown": every shard has
 	// a leader.
 	State string `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"`
-	// What the growth would change for services. Only in the state "checked".
+	// In the state "checked", what would change for services. In "grown", the agents that are not back.
 	Changes       []*GrowthChange `protobuf:"bytes,3,rep,name=changes,proto3" json:"changes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

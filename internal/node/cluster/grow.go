@@ -44,14 +44,14 @@ func (c *Cluster) GrowCluster(ctx context.Context, q wire.GrowRequest) (wire.Gro
 			"a cluster can grow to between 2 and %d shards, not to %d", txn.MaxGrownShards, q.Shards), "shards")
 	}
 	if knownShards(r.driver) > 1 {
-		return c.growthProgress(r.driver, q)
+		return c.growthProgress(ctx, r.driver, q)
 	}
 	growth, err := growCall.at(ctx, c, 0, q)
 	if err == nil {
 		return growth, nil
 	}
 	if knownShards(r.driver) > 1 { // the leader restarted before it could respond
-		return c.growthProgress(r.driver, q)
+		return c.growthProgress(ctx, r.driver, q)
 	}
 	rejection := wire.ReasonOf(err)
 	if rejection.Code == reason.UpgradePending { // the leader does not know the call
@@ -67,7 +67,7 @@ func (c *Cluster) GrowCluster(ctx context.Context, q wire.GrowRequest) (wire.Gro
 func knownShards(d *driver.Driver) uint32 { return max(d.Shards(), d.LoggedShards()) }
 
 // growthProgress responds to a request for a cluster that already has several shards.
-func (c *Cluster) growthProgress(d *driver.Driver, q wire.GrowRequest) (wire.Growth, error) {
+func (c *Cluster) growthProgress(ctx context.Context, d *driver.Driver, q wire.GrowRequest) (wire.Growth, error) {
 	if shards := knownShards(d); shards != q.Shards {
 		return wire.Growth{}, cannotGrow("shards", "", reshardHint, "the cluster has %d shards, and only a cluster of one shard can grow", shards)
 	}
@@ -76,7 +76,8 @@ func (c *Cluster) growthProgress(d *driver.Driver, q wire.GrowRequest) (wire.Gro
 			return wire.Growth{Shards: q.Shards, State: wire.GrowthCommitted}, nil
 		}
 	}
-	return wire.Growth{Shards: q.Shards, State: wire.GrowthComplete}, nil
+	nodes, err := c.Vitals(ctx)
+	return wire.Growth{Shards: q.Shards, State: wire.GrowthComplete, Changes: agentsNotBack(nodes)}, err
 }
 
 // doGrow runs on the leader of shard 0. It handles one request at a time, because each needs memory for a split.
@@ -88,7 +89,7 @@ func (c *Cluster) doGrow(ctx context.Context, d *driver.Driver, q wire.GrowReque
 		return wire.Growth{}, ctx.Err()
 	}
 	if knownShards(d) > 1 {
-		return c.growthProgress(d, q)
+		return c.growthProgress(ctx, d, q)
 	}
 	r := c.running.Load()
 	grow, nodes, err := c.checkGrowth(ctx, r, q.Shards)

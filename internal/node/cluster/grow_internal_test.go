@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -121,5 +122,18 @@ func TestGrowthWarnsIfKeysMayFillTheMemory(t *testing.T) {
 		if got := slices.ContainsFunc(changes, func(c wire.GrowthChange) bool { return c.Kind == "no_history" }); got != tc.want {
 			t.Errorf("%+v: got %+v", tc, changes)
 		}
+	}
+}
+
+func TestGrowthListsTheAgentsThatAreNotBack(t *testing.T) {
+	got := agentsNotBack([]wire.Vitals{
+		{Name: "n1", Responded: true},
+		{Name: "n2", Responded: true, AgentsDown: []wire.AgentDown{{Service: "stock", Error: "secret"}, {Service: "bank"}, {Service: "stock"}}},
+		{Name: "n3"},
+	})
+	const want = "[{agent_down Agents inside node n2 have not started. [bank stock]} " +
+		"{node_down Node n3 does not respond, so any agent inside it may be down. []}]"
+	if fmt.Sprint(got) != want {
+		t.Errorf("got %v, want %s", got, want)
 	}
 }

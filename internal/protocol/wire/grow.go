@@ -10,7 +10,7 @@ type GrowRequest struct {
 type Growth struct {
 	Shards  uint32
 	State   GrowthState
-	Changes []GrowthChange // only in the state GrowthChecked
+	Changes []GrowthChange // in the state GrowthChecked; in GrowthComplete, the agents that are not back
 }
 
 // GrowthState is the progress of a growth.
