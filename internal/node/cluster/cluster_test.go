@@ -122,7 +122,7 @@ func (m *machine) start(shards uint32, founders []*machine, join string) error {
 	for _, f := range founders {
 		cfg.Founders[f.name] = f.peer
 	}
-	if testing.Verbose() {
+	if testing.Verbose() && cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug})).With("at", m.name)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)

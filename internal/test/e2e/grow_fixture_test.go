@@ -118,11 +118,14 @@ func (r *receiver) list(name string) []string {
 func newGrowth(t *testing.T, flags ...string) *growth { return newGrowthOf(t, 3, flags...) }
 
 func newGrowthOf(t *testing.T, nodes int, flags ...string) *growth {
-	c := clusterOf(t, func(binary, dir string, _ int, flags ...string) (*serveproc.Cluster, error) {
+	return growthOf(clusterOf(t, func(binary, dir string, _ int, flags ...string) (*serveproc.Cluster, error) {
 		return serveproc.NewPlainCluster(binary, dir, nodes, flags...)
-	}, 1, flags...)
-	ctx, cancel := context.WithTimeout(t.Context(), growthTimeout)
-	t.Cleanup(cancel)
+	}, 1, flags...))
+}
+
+func growthOf(c *cluster) *growth {
+	ctx, cancel := context.WithTimeout(c.t.Context(), growthTimeout)
+	c.t.Cleanup(cancel)
 	r := &receiver{blocked: map[string]bool{}, seen: map[string]bool{}, lists: map[string][]string{}}
 	return &growth{cluster: c, ctx: ctx, shards: grownShards, receiver: r}
 }
