@@ -8,7 +8,6 @@ import (
 	"slices"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
@@ -38,7 +37,7 @@ func TestCommitSyncsTheDirectoryAfterAllRenames(t *testing.T) {
 	dir := t.TempDir()
 	var drafts []*Draft
 	for _, name := range []string{"cert", "key"} {
-		d := testkit.Value(Exclusive(filepath.Join(dir, name+".new"), filepath.Join(dir, name)))(t)
+		d := &Draft{File: testkit.Value(os.Create(filepath.Join(dir, name+".new")))(t), Target: filepath.Join(dir, name)}
 		testkit.Value(d.WriteString("new"))(t)
 		drafts = append(drafts, d)
 	}
@@ -102,28 +101,4 @@ func TestNewDirectoriesAndMovesAreSynced(t *testing.T) {
 	if want := []string{middle, top, bottom, top}; !slices.Equal(synced, want) {
 		t.Errorf("synced %q, want %q", synced, want)
 	}
-}
-
-func TestExclusiveReplacesOnlyAnAbandonedDraft(t *testing.T) {
-	dir := t.TempDir()
-	temporary, target := filepath.Join(dir, "a.new"), filepath.Join(dir, "a")
-	setAge := func(age time.Duration) { testkit.NoError(t, os.Chtimes(temporary, time.Time{}, time.Now().Add(-age))) }
-	wantExcluded := func(by string) {
-		t.Helper()
-		if _, err := Exclusive(temporary, target); !errors.Is(err, fs.ErrExist) {
-			t.Fatalf("beside %s: error = %v", by, err)
-		}
-	}
-	first := testkit.Value(Exclusive(temporary, target))(t)
-	testkit.Value(first.WriteString("half"))(t)
-	setAge(time.Hour)
-	wantExcluded("a slow writer")
-
-	testkit.NoError(t, first.Close())
-	setAge(0)
-	wantExcluded("a writer that takes no lock")
-
-	setAge(time.Hour)
-	testkit.NoError(t, Commit(testkit.Value(Exclusive(temporary, target))(t)))
-	wantContents(t, dir, "a=")
 }

@@ -181,17 +181,18 @@ func TestErrorsNameLineAndCause(t *testing.T) {
 	}
 }
 
-func TestEditOutlivesTheLockOfACrashedCommand(t *testing.T) {
+// The name of the temporary file is also a likely name for an operator's edited copy.
+func TestEditKeepsAnotherFileWithItsTemporaryName(t *testing.T) {
 	b := open(t, "identities:\n- name: shop\n  roles: [read]\n")
-	token, hash := NewToken()
-	testkit.NoError(t, os.WriteFile(b.file+".new", []byte("identi"), 0o600))
-	testkit.NoError(t, os.Chtimes(b.file+".new", time.Time{}, time.Now().Add(time.Hour))) // stays recent
+	_, hash := NewToken()
+	testkit.NoError(t, os.WriteFile(b.file+".new", []byte("edited"), 0o600))
+	testkit.NoError(t, os.Chtimes(b.file+".new", time.Time{}, time.Now().Add(-time.Hour)))
 	if err := AddToken(b.file, "shop", nil, hash); err == nil || !strings.Contains(err.Error(), "another command is changing") {
-		t.Fatalf("beside a recent lock: %v", err)
+		t.Errorf("error = %v, want one about another command", err)
 	}
-	testkit.NoError(t, os.Chtimes(b.file+".new", time.Time{}, time.Now().Add(-time.Minute)))
-	testkit.NoError(t, AddToken(b.file, "shop", nil, hash))
-	b.expect("added", token, "shop")
+	if kept := testkit.Value(os.ReadFile(b.file + ".new"))(t); string(kept) != "edited" {
+		t.Errorf("the copy has %q", kept)
+	}
 }
 
 func TestEditAcceptsLenientSyntax(t *testing.T) {

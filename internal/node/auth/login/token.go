@@ -82,12 +82,13 @@ func rewrite(file, name string, apply change) error {
 	if target, err := filepath.EvalSymlinks(file); err == nil {
 		file = target
 	}
-	next, err := durable.Exclusive(file+".new", file)
+	temporary, err := os.OpenFile(file+".new", os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if errors.Is(err, fs.ErrExist) {
 		return fmt.Errorf("another command is changing %s: try again, or remove %[1]s.new if none is", file)
 	} else if err != nil {
 		return err
 	}
+	next := &durable.Draft{File: temporary, Target: file}
 	defer next.Discard()
 	text, err := readPrivate(file)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
