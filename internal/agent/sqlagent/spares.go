@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -17,6 +18,8 @@ const (
 	growTimeout = 2 * time.Second
 	// growPause follows a failure to grow the pool. The server probably has no room.
 	growPause = 5 * time.Second
+	// shrinkAfter is how long the pool keeps spares that nobody has asked for. The server's other clients may need them.
+	shrinkAfter = 2 * time.Second
 )
 
 // Spares decides whether the pool has a connection for a branch beyond the limit on open branches. The participant asks
@@ -26,26 +29,35 @@ const (
 // open branches took them all, no transaction could commit. Spares therefore grows the pool in the background, and the
 // branch opens when the coordinator retries its call.
 type Spares struct {
-	db          *sql.DB
-	size        int // --max-connections
-	established func() int
-	enabled     func() bool
-	log         *slog.Logger
+	pool    Pool
+	size    int // --max-connections
+	limit   int // on open branches
+	enabled func() bool
+	log     *slog.Logger
 
-	wanted  chan int // capacity 1: the size to which the pool should grow
+	asked   atomic.Bool // Has was called in the current period of shrinkAfter
+	wanted  chan int    // capacity 1: the size to which the pool should grow
 	stop    context.CancelFunc
 	growing sync.WaitGroup
 }
 
-// StartSpares returns the Spares of db's pool. The settings must come from WithDefaults. established counts the pool's
-// connections, without those that are still connecting. direct reports whether each of them is known to have its own
-// session at the server. A pooler may have far fewer sessions than clients.
-func (s *Sessions) StartSpares(db *sql.DB, established func() int, direct func() bool, log *slog.Logger) *Spares {
+// Pool is what Spares needs of an agent's pool.
+type Pool struct {
+	DB          *sql.DB
+	Established func() int     // counts the connections, without those that are still connecting
+	CloseIdle   func(keep int) // closes idle connections until only keep connections remain
+	// Direct reports whether each connection is known to have its own session at the server. A pooler may have far fewer
+	// sessions than clients.
+	Direct func() bool
+}
+
+// StartSpares returns the Spares of a pool. The settings must come from WithDefaults.
+func (s *Sessions) StartSpares(pool Pool, log *slog.Logger) *Spares {
 	ctx, stop := context.WithCancel(context.Background())
 	defaultLimit, allowed := s.defaultBranchLimit, s.AllowSpareBranches
 	p := &Spares{
-		db: db, size: s.MaxConnections, established: established, log: log, wanted: make(chan int, 1), stop: stop,
-		enabled: func() bool { return defaultLimit && (allowed || direct()) },
+		pool: pool, size: s.MaxConnections, limit: s.MaxOpenBranches, log: log, wanted: make(chan int, 1), stop: stop,
+		enabled: func() bool { return defaultLimit && (allowed || pool.Direct()) },
 	}
 	p.growing.Go(func() { p.run(ctx) })
 	return p
@@ -57,7 +69,8 @@ func (p *Spares) Has(open int) bool {
 	if !p.enabled() || needed > p.size {
 		return false
 	}
-	established := p.established()
+	p.asked.Store(true)
+	established := p.pool.Established()
 	if wanted := min(needed+readySpares, p.size); established < wanted {
 		select {
 		case p.wanted <- wanted:
@@ -67,21 +80,40 @@ func (p *Spares) Has(open int) bool {
 	return established >= needed
 }
 
+// run grows the pool while spares are wanted, and then returns it to its earlier size.
 func (p *Spares) run(ctx context.Context) {
+	var earlierSize int
+	var shrink <-chan time.Time // nil unless the pool has grown
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case size := <-p.wanted:
-			if err := p.grow(ctx, size); err != nil && ctx.Err() == nil {
-				p.log.Warn("failed to open a spare connection for the oldest transaction: "+
-					"let the database accept --max-connections connections from this agent", "connections", p.established(), "error", err)
-				select {
-				case <-ctx.Done():
-				case <-time.After(growPause):
-				}
+			if shrink == nil {
+				earlierSize, shrink = p.pool.Established(), time.After(shrinkAfter)
 			}
+			p.growOrPause(ctx, size)
+		case <-shrink:
+			if p.asked.Swap(false) || p.pool.DB.Stats().InUse > p.limit {
+				shrink = time.After(shrinkAfter)
+				continue
+			}
+			p.pool.CloseIdle(earlierSize)
+			shrink = nil
 		}
+	}
+}
+
+func (p *Spares) growOrPause(ctx context.Context, size int) {
+	err := p.grow(ctx, size)
+	if err == nil || ctx.Err() != nil {
+		return
+	}
+	p.log.Warn("failed to open a spare connection for the oldest transaction: "+
+		"let the database accept --max-connections connections from this agent", "connections", p.pool.Established(), "error", err)
+	select {
+	case <-ctx.Done():
+	case <-time.After(growPause):
 	}
 }
 
@@ -90,8 +122,8 @@ func (p *Spares) run(ctx context.Context) {
 func (p *Spares) grow(ctx context.Context, size int) error {
 	ctx, cancel := context.WithTimeout(ctx, growTimeout)
 	defer cancel()
-	for p.established() < size {
-		conn, err := p.db.Conn(ctx)
+	for p.pool.Established() < size {
+		conn, err := p.pool.DB.Conn(ctx)
 		if err != nil {
 			return err
 		}

@@ -32,7 +32,7 @@ func (s *Snapshot) branchLimit(v *wire.Service) Finding {
 			{
 				Case: "Its agent uses MySQL or a pooler, or has --max-open-branches",
 				Advice: "Restart the agent with --allow-spare-branches and without --max-open-branches, so that the oldest transaction " +
-					"gets a branch. A pooler must have --max-connections sessions for the agent.",
+					"gets a branch. That needs --max-connections above 8, and as many sessions at a pooler.",
 			},
 			{
 				Case:    "One transaction has been open much longer than the others",

@@ -4,7 +4,20 @@ import (
 	"context"
 	"database/sql/driver"
 	"sync/atomic"
+
+	"github.com/assent-tx/assent/internal/agent/sqlagent"
 )
+
+func (d *database) sparePool() sqlagent.Pool {
+	direct := func() bool { return false } // a proxy cannot be detected
+	return sqlagent.Pool{DB: d.db, Established: d.established, CloseIdle: d.closeIdle, Direct: direct}
+}
+
+func (d *database) closeIdle(keep int) {
+	stats := d.db.Stats()
+	d.db.SetMaxIdleConns(keep - stats.InUse)
+	d.db.SetMaxIdleConns(stats.MaxOpenConnections)
+}
 
 // countingConnector counts the attempts to connect that are in progress.
 type countingConnector struct {
