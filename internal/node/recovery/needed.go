@@ -46,9 +46,16 @@ func (n *Needed) Services(ctx context.Context, s *Source) (services map[string]b
 			}
 		}
 	}
+	unrecorded := false
 	for _, o := range s.Sweep.Orphans {
 		if id, err := txnid.Parse(o.Transaction); err == nil && CoversOrphan(o.Cause) && recent(id.UnixMs()) {
 			add(services, id, entryCauses{orphans: []wire.Orphan{o}})
+			unrecorded = unrecorded || o.Cause == wire.OrphanUnrecorded
+		}
+	}
+	if unrecorded { // the log cannot name the transaction's other services, so any of them may have the only proof of its commit
+		for _, service := range s.Services {
+			services[service.Name] = true
 		}
 	}
 	earlier, lookups := n.byService, 0

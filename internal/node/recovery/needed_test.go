@@ -54,6 +54,8 @@ func TestEntriesNeedTheRecordsOfTheirOwnServicesForALimitedTime(t *testing.T) {
 		expect("last orphaned restored shop", true)
 		shop.Verification.Lost = shop.Verification.Lost[:1]
 		expect("orphaned restored shop", true)
+		s.Sweep.Orphans[0].Cause = wire.OrphanUnrecorded
+		expect("orphaned restored shop unrelated", true)
 		time.Sleep(lostcommits.RecoveryTime)
 		expect("", true)
 	})
