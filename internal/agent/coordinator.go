@@ -9,8 +9,6 @@ import (
 	"log/slog"
 	"net/http"
 	"net/url"
-	"slices"
-	"strconv"
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
@@ -87,16 +85,16 @@ func (c *coordinator) abort(ctx context.Context, t transaction, branch uint32) (
 }
 
 func (c *coordinator) stateOf(ctx context.Context, t transaction, branch uint32, method, path string) (orphan.State, error) {
-	type listed struct{ ID string }
 	var body struct {
-		State    string
-		Restored bool
-		Branches []listed // the role "register" sees only those of its own services, so a position is not a number
+		State          string
+		Restored       bool
+		Branches       []struct{}
+		HiddenBranches int `json:"hidden_branches"` // from this agent's role
 	}
 	err := c.request(ctx, t, method, path, &body)
 	var rejected *discovery.RefusedError
 	if !errors.As(err, &rejected) {
-		recorded := slices.Contains(body.Branches, listed{strconv.FormatUint(uint64(branch), 10)})
+		recorded := int64(branch) <= int64(len(body.Branches)+body.HiddenBranches)
 		return orphan.StateOf(body.State, body.Restored).ForBranch(recorded), err
 	}
 	switch rejected.Reason {

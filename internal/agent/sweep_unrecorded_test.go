@@ -16,9 +16,10 @@ import (
 // Branch 1 is prepared. Its transaction is still open at first, and then aborts.
 func TestSweepRollsBackOnlyBranchesThatTheAbortHas(t *testing.T) {
 	for branches, want := range map[string]string{
-		`[{"id":"1"},{"id":"2"}]`: "0 prepared, 0 wakes, 0 hazards",
-		`[]`:                      "1 prepared, 1 wakes, 2 hazards",
-		`[{"id":"2"}]`:            "1 prepared, 1 wakes, 2 hazards", // as the role "register" may see it
+		`[{"id":"1"},{"id":"2"}]`:          "0 prepared, 0 wakes, 0 hazards",
+		`[]`:                               "1 prepared, 1 wakes, 2 hazards",
+		`[{"id":"2"}],"hidden_branches":1`: "0 prepared, 0 wakes, 0 hazards", // as the role "register" may see it
+		`[],"hidden_branches":2`:           "0 prepared, 0 wakes, 0 hazards",
 	} {
 		var wakes atomic.Int32
 		var state atomic.Value

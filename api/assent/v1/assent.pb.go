@@ -4697,9 +4697,11 @@ type Transaction struct {
 	// With decided_by: only the check of the local commit, which is the last branch, can decide it now.
 	AwaitsLocalCommit bool `protobuf:"varint,28,opt,name=awaits_local_commit,proto3" json:"awaits_local_commit,omitempty"`
 	// Only in the response to a submission with decided_by, if the client may commit.
-	Mark          *Mark `protobuf:"bytes,29,opt,name=mark,proto3" json:"mark,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Mark *Mark `protobuf:"bytes,29,opt,name=mark,proto3" json:"mark,omitempty"`
+	// If it has aborted: the number of its branches that the caller may not see.
+	HiddenBranches uint32 `protobuf:"varint,30,opt,name=hidden_branches,proto3" json:"hidden_branches,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Transaction) Reset() {
@@ -4933,6 +4935,13 @@ func (x *Transaction) GetMark() *Mark {
 		return x.Mark
 	}
 	return nil
+}
+
+func (x *Transaction) GetHiddenBranches() uint32 {
+	if x != nil {
+		return x.HiddenBranches
+	}
+	return 0
 }
 
 // Why a transaction aborted.
@@ -9372,8 +9381,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\vtransaction\x18\x01 \x01(\v2\x16.assent.v1.TransactionR\vtransaction\x12\x14\n" +
 	"\x05asked\x18\x02 \x01(\rR\x05asked\x12\x1a\n" +
 	"\banswered\x18\x03 \x01(\rR\banswered\x12\x14\n" +
-	"\x05error\x18\x04 \x01(\tR\x05error\"\xf7\n" +
-	"\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\"\xa1\v\n" +
 	"\vTransaction\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x121\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x1b.assent.v1.TransactionStateR\x05state\x12&\n" +
@@ -9408,7 +9416,8 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\bwarnings\x18\x1a \x03(\tR\bwarnings\x126\n" +
 	"\bready_at\x18\x1b \x01(\v2\x1a.google.protobuf.TimestampR\bready_at\x120\n" +
 	"\x13awaits_local_commit\x18\x1c \x01(\bR\x13awaits_local_commit\x12#\n" +
-	"\x04mark\x18\x1d \x01(\v2\x0f.assent.v1.MarkR\x04mark\x1a9\n" +
+	"\x04mark\x18\x1d \x01(\v2\x0f.assent.v1.MarkR\x04mark\x12(\n" +
+	"\x0fhidden_branches\x18\x1e \x01(\rR\x0fhidden_branches\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aA\n" +

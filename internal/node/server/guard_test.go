@@ -189,6 +189,23 @@ func TestAServiceSeesItsOwnBranches(t *testing.T) {
 	}
 }
 
+// An agent must not take a branch that its role hides for one that the log has lost.
+func TestHiddenBranchesOfAnAbortAreCounted(t *testing.T) {
+	f := newIndiscreet()
+	f.t.State = wire.TxnAborted
+	own, other := f.t.Branches[0], wire.Branch{ID: "2", Service: "elsewhere"}
+	for want, branches := range map[string][]wire.Branch{`"hidden_branches":1`: {own, other}, `"hidden_branches":2`: {other, other}} {
+		f.t.Branches = branches
+		s := newWithLogins(t, f, Logins{})
+		if got := s.expect(t, 200, "register", "GET "+someTransaction, ""); !strings.Contains(got, want) {
+			t.Errorf("a service: %s, want %s", got, want)
+		}
+		if got := s.expect(t, 200, "read", "GET "+someTransaction, ""); strings.Contains(got, "hidden_branches") {
+			t.Errorf("a reader: %s", got)
+		}
+	}
+}
+
 func TestLabelsAndKeysAreRedactedByRole(t *testing.T) {
 	f := newIndiscreet()
 	f.t.IdempotencyKey = "once-4711"

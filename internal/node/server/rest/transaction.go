@@ -100,6 +100,8 @@ type Transaction struct {
 	KeysOmitted bool              `json:"keys_omitted,omitzero"`
 	Archived    bool              `json:"archived,omitzero"`
 
+	HiddenBranches int `json:"hidden_branches,omitzero"`
+
 	ReadyAt           Time  `json:"ready_at,omitzero"`
 	AwaitsLocalCommit bool  `json:"awaits_local_commit,omitzero"`
 	Mark              *Mark `json:"mark,omitzero"` // only in the response to a submission
