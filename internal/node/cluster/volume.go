@@ -37,7 +37,8 @@ func (c *Cluster) RejectFormerCluster(ctx context.Context) error {
 	select {
 	case seeker := <-c.cfg.Port.Seekers():
 		return fmt.Errorf("%w: the directory is new, but node %q is looking for %[3]s; mount the volume that has its data; "+
-			"if that is lost, replace --cluster with --join and a running node's peer address, then run 'assent cluster remove %[3]s'; "+
+			"if that is lost, replace --cluster with --join and a running node's peer address, run 'assent cluster remove %[3]s', "+
+			"and then start this node; if the others have no quorum, restore a backup instead; "+
 			"to start over with an empty cluster, stop the old nodes", ErrNotAMember, nameOf(seeker), c.self.Name)
 	case <-timer.C:
 		return nil
