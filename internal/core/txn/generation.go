@@ -26,6 +26,9 @@ func (v *Service) aligned(put *Service, level uint32) (old, next *Service) {
 	}
 	if put.PrepareURL == "" {
 		next.Capabilities = v.Capabilities
+		if v.RequireKeys && v.Offered().PrepareURL != "" { // an old version's restart must not undo the new version's setting
+			next.RequireKeys = true
+		}
 		return v, next
 	}
 	old = new(*v)

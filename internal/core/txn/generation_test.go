@@ -72,6 +72,18 @@ func TestFirstOperationAndItsRollbackKeepTheGeneration(t *testing.T) {
 	}
 }
 
+func TestInstanceWithOnlyActionsKeepsRequireKeysBesideOneThatPrepares(t *testing.T) {
+	strict := preparingMailer("b", sdkCapabilities)
+	strict.RequireKeys = true
+	s := withEntry(t, New(0, 3), AppendLevel(nil, LevelFirstOperation), putOf(mailer("a")), putOf(strict), putOf(mailer("c")))
+	if !s.Service("mail").RequireKeys {
+		t.Error("the old version has reset require_keys")
+	}
+	if withEntry(t, s, AppendRemoveInstance(nil, "mail", "b"), putOf(mailer("d"))).Service("mail").RequireKeys {
+		t.Error("require_keys cannot be reset after the rollback")
+	}
+}
+
 func TestWhichCapabilitiesNeedANewGeneration(t *testing.T) {
 	wide, narrow := preparingMailer("a", sdkCapabilities), preparingMailer("a", Tombstone)
 	for _, c := range []struct {
