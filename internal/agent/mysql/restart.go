@@ -23,5 +23,11 @@ func (d *database) CheckRestart(ctx context.Context) error {
 		}
 		return fmt.Errorf("connect to the database: %w%s", err, startupHint(err))
 	}
-	return d.worker.catalog.CheckRestart(ctx, fresh.statementCheck(time.Second))
+	if err := d.worker.catalog.CheckRestart(ctx, fresh.statementCheck(time.Second)); err != nil {
+		return err
+	}
+	if _, err := fresh.Cluster(ctx); hasCode(err, codeTableAccessDenied) {
+		return fmt.Errorf("%w; %s", err, grantAdvice)
+	}
+	return nil
 }

@@ -21,6 +21,7 @@ operations:
 		{"RENAME TABLE account TO old", "RENAME TABLE old TO account", "operation empty"},
 		{user + " ACCOUNT LOCK", user + " ACCOUNT UNLOCK", "locked"},
 		{user + " IDENTIFIED BY 'other'", user + " IDENTIFIED BY 's3cret'", "Access denied"},
+		{"REVOKE SELECT ON " + f.name + ".* FROM " + f.name, "GRANT SELECT ON " + f.name + ".* TO " + f.name, "assent_cluster"},
 	} {
 		f.exec(tc.change)
 		dsntest.ExpectRestart(t, a, tc.want)

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"time"
 
@@ -33,7 +34,13 @@ func (d *database) CheckRestart(ctx context.Context) error {
 		return &agent.UnreachableError{Err: err}
 	}
 	fresh := &database{pool: pool, pooler: d.pooler}
-	return d.catalog.CheckRestart(ctx, fresh.statementCheck(restartLockTimeout))
+	if err := d.catalog.CheckRestart(ctx, fresh.statementCheck(restartLockTimeout)); err != nil {
+		return err
+	}
+	if _, err := pool.Exec(ctx, `SELECT cluster FROM assent_cluster`); sqlState(err) == insufficientPrivilege { // only a start reads it
+		return fmt.Errorf("%w%s", err, privilegeHint(err))
+	}
+	return nil
 }
 
 // isRejectedLogin reports whether a failure to connect needs an operator. pgx tries each host, perhaps with and without
@@ -43,8 +50,13 @@ func isRejectedLogin(err error) bool {
 	if len(responses) == 0 {
 		return errors.As(err, new(*tls.CertificateVerificationError))
 	}
-	return !slices.ContainsFunc(responses, isInconclusive)
+	return !slices.ContainsFunc(responses, func(response error) bool {
+		return isInconclusive(response) && !poolerRejection.MatchString(response.Error())
+	})
 }
+
+// poolerRejection matches PgBouncer's responses to wrong credentials. They have the same SQLSTATE as its temporary errors.
+var poolerRejection = regexp.MustCompile(`authentication failed|no such (user|database)`)
 
 // serverErrors returns every response of a server that err wraps.
 func serverErrors(err error) (list []error) {

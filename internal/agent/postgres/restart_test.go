@@ -48,6 +48,7 @@ operations:
 		{`ALTER ROLE app NOLOGIN`, `ALTER ROLE app LOGIN`, "not permitted to log in"},
 		{`REVOKE CONNECT ON DATABASE postgres FROM PUBLIC`, `GRANT CONNECT ON DATABASE postgres TO PUBLIC`, "permission denied"},
 		{`ALTER ROLE app SET search_path = other`, `ALTER ROLE app RESET search_path`, "does not exist"},
+		{`REVOKE ALL ON assent_cluster FROM app`, `GRANT ALL ON assent_cluster TO app`, "assent_cluster"},
 		{`ALTER ROLE app CONNECTION LIMIT 0`, `ALTER ROLE app CONNECTION LIMIT -1`, dsntest.Inconclusive},
 	} {
 		mustExec(t, admin, tc.change)
@@ -65,6 +66,18 @@ func TestLoginIsNotRejectedWhileAnyHostIsBusy(t *testing.T) {
 	noEntry, full := &pgconn.PgError{Code: "28000"}, &pgconn.PgError{Code: "53300"}
 	if isRejectedLogin(errors.Join(noEntry, full)) || !isRejectedLogin(errors.Join(errors.New("server refused TLS connection"), noEntry)) {
 		t.Error("a login is rejected exactly if every response of a server is definite")
+	}
+}
+
+func TestPoolerRejectsALoginOnlyForItsCredentials(t *testing.T) {
+	for message, want := range map[string]bool{
+		"SASL authentication failed":                    true,
+		"no such database: shop":                        true,
+		"no more connections allowed (max_client_conn)": false,
+	} {
+		if got := isRejectedLogin(&pgconn.PgError{Code: "08P01", Message: message}); got != want {
+			t.Errorf("%s: rejected = %t, want %t", message, got, want)
+		}
 	}
 }
 
