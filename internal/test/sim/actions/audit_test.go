@@ -55,7 +55,7 @@ func (j *job) recordAbort() {
 func (j *job) call(phase shard.Phase, branch uint32) sim.Outcome {
 	s := j.parts[branch].service
 	r := s.row(j.id, branch)
-	s.serve(&shard.Call{ID: j.id, Branch: branch, Phase: phase, Result: r.result})
+	s.serve(&shard.Call{ID: j.id, Service: s.name, Branch: branch, Phase: phase, Result: r.result})
 	return r.outcome
 }
 
