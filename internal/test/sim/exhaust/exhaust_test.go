@@ -96,7 +96,7 @@ var configurations = []struct {
 	{Config{
 		Name: "conflict", Work: []Work{transfer(shard.WaitDecided, lock.X, yes, yes), transfer(shard.WaitCompleted, lock.X, yes, yes)},
 		MaxAppendsInFlight: 3, Deadlines: 1,
-	}, 7700},
+	}, 7661},
 	{Config{
 		Name: "conflict at one", Work: []Work{transfer(shard.WaitDecided, lock.X, yes, yes), {Wait: shard.WaitDecided, Branches: []Part{{0, lock.X, yes}}}},
 		MaxAppendsInFlight: 3, Crashes: 1,
