@@ -40,7 +40,7 @@ operations:
 		s.Connection, s.Operations = agent.Connection{DSN: strings.Replace(c.DSN("postgres"), "postgres@", "app@", 1)}, path
 	})
 	migration := testkit.Value(admin.BeginTx(t.Context(), nil))(t)
-	defer migration.Rollback()
+	defer func() { _ = migration.Rollback() }()
 	testkit.Value(migration.ExecContext(t.Context(), `LOCK TABLE busy`))(t)
 	dsntest.ExpectRestart(t, d, "")
 	for _, tc := range []struct{ change, undo, want string }{
