@@ -31,8 +31,9 @@ func TestRealLimits(t *testing.T) {
 // These seeds reach situations that a batch rarely does.
 func TestRareSituations(t *testing.T) {
 	for name, seed := range map[string]uint64{
-		"the release of an old claim is lost": 612000550,
-		"all clocks are set back under load":  613000072,
+		"the release of an old claim is lost":            612000550,
+		"all clocks are set back under load":             613000072,
+		"a rollback arrives after a commit is forgotten": 913001416,
 	} {
 		if r := swarm(seed, nil); r.Failure != "" {
 			t.Errorf("%s: %s", name, r.Failure)

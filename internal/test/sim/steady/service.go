@@ -80,6 +80,7 @@ func (s *service) serve(c *shard.Call) (d shard.CallDone) {
 		s.w.Fail("unexpected execute of one-shot transaction %s", c.ID)
 	case sim.Contradicts(c, answer):
 		s.w.Fail("%s of %s at %s, where it is %s", c.Phase, c.ID, s.name, row)
+	case c.Phase == shard.PhaseRollback && s.hasForgotten(c.ID): // a superseded call, which finds nothing to roll back
 	case next != row:
 		s.end(c.ID, j, next)
 	case answer == shard.Indefinite:
@@ -87,6 +88,16 @@ func (s *service) serve(c *shard.Call) (d shard.CallDone) {
 	}
 	d.Response = answer
 	return d
+}
+
+// hasForgotten reports whether the service has deleted a transaction's row, and the transaction has ended at its home.
+func (s *service) hasForgotten(id txnid.ID) bool {
+	home := s.w.nodes[id.Shard(uint32(s.w.opt.Shards))]
+	if !id.Less(s.below[home.index]) || home.Shard == nil {
+		return false
+	}
+	t := home.Shard.State().Get(id)
+	return t == nil || t.Status.Ended()
 }
 
 func (s *service) prepare(c *shard.Call, j *job) shard.ResponseKind {
