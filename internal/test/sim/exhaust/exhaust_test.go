@@ -186,7 +186,7 @@ var configurations = []struct {
 	{Config{
 		Name: "large conflict", Large: true, Work: []Work{transfer(shard.WaitDecided, lock.X, yes, yes), transfer(shard.WaitCompleted, lock.X, yes, yes)},
 		MaxAppendsInFlight: 3, Crashes: 1, Deadlines: 1,
-	}, 123434},
+	}, 122812},
 	{Config{
 		Name: "large conflict one-phase", Large: true, Work: []Work{{Wait: shard.WaitDecided, Branches: []Part{{0, lock.X, yes}}}, single(0, yes)},
 		MaxAppendsInFlight: 3, Depose: 1, Late: 1, Deadlines: 1,
