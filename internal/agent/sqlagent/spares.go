@@ -18,7 +18,7 @@ const (
 	growTimeout = 2 * time.Second
 	// growPause follows a failure to grow the pool. The server probably has no room.
 	growPause = 5 * time.Second
-	// shrinkAfter is how long the pool keeps spares that nobody has asked for. The server's other clients may need them.
+	// shrinkAfter is how long the pool keeps unused spares. The server's other clients may need them.
 	shrinkAfter = 2 * time.Second
 )
 

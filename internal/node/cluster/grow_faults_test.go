@@ -83,7 +83,7 @@ func TestNodeJoinsOnlyOnceEveryShardHasALeader(t *testing.T) {
 	w := newCalmWorld(t, 1)
 	first, others := w.add("n1"), []*machine{w.add("n2"), w.add("n3")}
 	for _, m := range others {
-		m.election = 60_000 // if one of them won an election before its restart, nobody would lead
+		m.election = 60_000 // if one of them won an election before its restart, the shard would have no leader
 	}
 	w.startAll()
 	w.serve(first, "bank-a", "bank-b")

@@ -229,7 +229,7 @@ var cases = []struct {
 		w.silent(time.Hour)
 		w.a.Health.InDoubt, w.a.OpenTransactions, w.a.Health.Recent.FailedPrepares = 0, 0, 10
 	}},
-	{"conflicts that nobody wins", "warning calls_conflicting a", "parent's key", func(w *world) {
+	{"conflicts without a winner", "warning calls_conflicting a", "parent's key", func(w *world) {
 		w.a.Health.Recent.Conflicts = wire.Conflicts{Branches: 10, ConflictSeconds: 1<<10 - 1}
 	}},
 	{"conflicts with a winner in each second", "", "", func(w *world) {
