@@ -36,8 +36,8 @@ type fastRequest struct {
 
 	overload overloadRetries
 	// heardAt is the time of this call's latest response. Other calls may get theirs from shards that have a leader.
-	heardAt time.Time
-	arrived bool // an attempt may have been accepted
+	heardAt       time.Time
+	maybeAccepted bool
 }
 
 // send repeats the request until it is done. It may give up after an attempt that was accepted, because nothing commits
@@ -47,66 +47,52 @@ func (f *fastRequest) send(ctx context.Context) (*submitted, error) {
 	f.heardAt = time.Now()
 	policy := backoff.Of(initialBackoff, unreadyBackoff)
 	for pause := policy.First; ; pause = policy.Next(pause) {
-		got, after, err := f.attempt(ctx)
+		got := new(submitted)
+		kind, delay, err := f.attempt(ctx, got)
+		if kind == kindBusy {
+			kind, delay = f.overload.pace(ctx, err, delay, 0, false)
+		}
 		switch {
-		case err == nil && f.done(got):
+		case kind == kindSuccess && f.done(got):
 			return got, nil
-		case err == nil:
+		case kind == kindSuccess:
 			err = errors.New(got.waits())
-		case after < 0:
+		case kind == kindFinal, kind == kindRejected, kind == kindBroken, f.overload.waited > maxStepBackoff:
 			return nil, err
 		}
-		if !sleep(ctx, max(after, pause)) {
+		if !sleep(ctx, max(delay, pause)) {
 			return nil, fmt.Errorf("%w; last: %s", ended(ctx), finalError(err))
 		}
 	}
 }
 
-// attempt sends the request once. after is the minimum backoff, and is negative if the error is final.
-func (f *fastRequest) attempt(ctx context.Context) (got *submitted, after time.Duration, err error) {
+// attempt is like Client.attempt, but an outage of the coordinator or of a service is final.
+func (f *fastRequest) attempt(ctx context.Context, got *submitted) (resultKind, time.Duration, error) {
 	r, err := f.c.newRequest(ctx, f.id, http.MethodPost, f.path, f.body)
 	if err != nil {
-		return nil, -1, err
+		return kindFinal, 0, err
 	}
 	if last := f.c.breaker.Admit(); last != nil {
-		return nil, -1, coordinatorDown(last.Error())
+		return kindFinal, 0, coordinatorDown(last.Error())
 	}
 	r.Wait = min(failFastHold, keyWait(ctx))
 	within, cancel := context.WithTimeout(ctx, throttle.AttemptTimeout)
 	defer cancel()
 	began := time.Now()
-	got = new(submitted)
-	after, err = f.c.try(within, r, got)
+	kind, delay, err := f.c.attempt(within, r, got)
 
 	rejected, isRejection := errors.AsType[*Error](err)
-	f.arrived = f.arrived || err == nil || r.MaybeTaken() || isRejection && !rejected.answer().Untaken()
+	f.maybeAccepted = f.maybeAccepted || err == nil || r.MaybeTaken() || isRejection && !rejected.answer().Untaken()
 	switch {
 	case err == nil, isRejection && rejected.Status < http.StatusInternalServerError:
 		f.c.breaker.Responded()
 		f.heardAt = time.Now()
-	case after < 0, errors.Is(ctx.Err(), context.Canceled): // says nothing about the coordinator
+	case kind == kindBroken, kind == kindRejected, errors.Is(ctx.Err(), context.Canceled): // says nothing about the coordinator
 	case f.c.breaker.Failed(began, err), time.Since(f.heardAt) >= throttle.OutageAfter:
-		return nil, -1, coordinatorDown(err.Error())
+		return kindFinal, 0, coordinatorDown(err.Error())
 	}
-	if isRejection && after >= 0 {
-		after = f.backoff(ctx, rejected, after)
+	if isRejection && rejected.Details["cause"] == "service_down" {
+		kind = kindFinal
 	}
-	return got, after, err
-}
-
-// backoff returns the delay before the retry of a temporary rejection, or a negative one to give up.
-func (f *fastRequest) backoff(ctx context.Context, rejected *Error, after time.Duration) time.Duration {
-	end, hasDeadline := ctx.Deadline()
-	switch {
-	case rejected.Details["cause"] == "service_down":
-		return -1
-	case rejected.Reason == ReasonIdempotencyKeyInUse && hasDeadline && time.Until(end) < after+keyMargin:
-		return -1
-	case rejected.Reason == ReasonOverloaded:
-		after = f.overload.next(ctx, rejected.Details["service"], after, false)
-		if f.overload.waited > maxStepBackoff {
-			return -1
-		}
-	}
-	return after
+	return kind, delay, err
 }

@@ -405,7 +405,7 @@ func (l *localCall) send(ctx context.Context, body *submitBody, keys []home.Key)
 		l.c.retries.Earn()
 		got, err = l.c.acceptResponse(body, keys, got)
 	}
-	return got, fast.arrived, err
+	return got, fast.maybeAccepted, err
 }
 
 func (s *submitted) markedOrDecided() bool { return s.Mark.SQL != "" || s.Committed() || s.Aborted() }

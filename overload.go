@@ -2,6 +2,7 @@ package assent
 
 import (
 	"context"
+	"errors"
 	mathrand "math/rand/v2"
 	"time"
 
@@ -38,29 +39,30 @@ type overloadRetries struct {
 	waited  time.Duration
 }
 
-// applies reports whether the rejection is subject to the rule. A step that is rejected without a service waits
-// for the coordinator or for other steps of its transaction, and finishing that transaction reduces the load.
-func (o *overloadRetries) applies(rejected *Error) bool {
-	if rejected.Reason != ReasonOverloaded {
-		return false
-	}
-	return o.work == newTransaction || o.work == newStep && rejected.Details["service"] != ""
-}
-
-// next returns the delay before the next attempt, or a negative one to give up. A request that may have been
-// accepted is not given up, because only a retry can reveal its outcome.
-func (o *overloadRetries) next(ctx context.Context, service string, retryAfter time.Duration, maybeAccepted bool) time.Duration {
-	o.backoff = max(retryAfter, backoff.Of(minOverloadBackoff, maxOverloadBackoff).Next(o.backoff))
-	delay := o.backoff + mathrand.N(o.backoff/2)
-	if maybeAccepted {
-		return delay
-	}
+// pace returns the delay before the retry of a busy attempt, or kindRejected to give up. pause is the request's own backoff.
+// Under overload, a request that may have been accepted is not given up, because only a retry can reveal its outcome.
+func (o *overloadRetries) pace(ctx context.Context, err error, delay, pause time.Duration, maybeAccepted bool) (resultKind, time.Duration) {
+	rejected, _ := errors.AsType[*Error](err)
 	end, hasDeadline := ctx.Deadline()
+	if rejected.Reason == ReasonIdempotencyKeyInUse && hasDeadline && time.Until(end) < max(delay, pause)+keyMargin {
+		return kindRejected, 0
+	}
+	// A step that is rejected without a service waits for the coordinator or for other steps of its transaction, and
+	// finishing that transaction reduces the load.
+	service := rejected.Details["service"]
+	if rejected.Reason != ReasonOverloaded || o.work == noNewWork || o.work == newStep && service == "" {
+		return kindBusy, delay
+	}
+	o.backoff = max(delay, backoff.Of(minOverloadBackoff, maxOverloadBackoff).Next(o.backoff))
+	delay = o.backoff + mathrand.N(o.backoff/2)
+	if maybeAccepted {
+		return kindBusy, delay
+	}
 	tooLate := hasDeadline && time.Until(end) < delay+overloadMargin
 	heldTooLong := o.work == newStep && o.waited >= maxStepBackoff
 	if tooLate || heldTooLong || !o.budget.Spend(service) {
-		return -1
+		return kindRejected, 0
 	}
 	o.waited += delay
-	return delay
+	return kindBusy, delay
 }

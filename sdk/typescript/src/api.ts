@@ -1,12 +1,13 @@
-import { Breaker, coordinatorDown, type Passage } from "./breaker.js";
+import { Breaker, coordinatorDown, type Permit } from "./breaker.js";
 import { backoffMs } from "./deadline.js";
 import { messageOf, OutcomeUnknown, Rejected, UsageError } from "./errors.js";
 import { isObject, stringify } from "./json.js";
-import { Nodes, PATIENCE_MS, type Scope } from "./nodes.js";
+import { Nodes, PATIENCE_MS, type Scope, type WrongCluster } from "./nodes.js";
 import { type NewWork, OverloadRetries, RetryBudget } from "./overload.js";
 import type { ConnectionOptions } from "./settings.js";
 import { parseObject, readRejection, retryDelayMs } from "./status.js";
 import type { Transaction } from "./transaction.js";
+import type { Failure, HttpResponse } from "./transport.js";
 
 /** Rejections that follow from the transaction's id or record, and so apply to earlier attempts too. */
 const FINAL = new Set([
@@ -20,7 +21,7 @@ const FINAL = new Set([
   "COMMIT_ASKED",
 ]);
 /** The only reasons with a 5xx status which prove that an attempt had no effect. */
-const TURNED_AWAY = new Set(["OVERLOADED", "NOT_READY", "NOT_LEADER", "UPGRADE_PENDING", "HISTORY_INCOMPLETE", "CLUSTER_HELD"]);
+const UNACCEPTED = new Set(["OVERLOADED", "NOT_READY", "NOT_LEADER", "UPGRADE_PENDING", "HISTORY_INCOMPLETE", "CLUSTER_HELD"]);
 const KEY_IN_USE = "IDEMPOTENCY_KEY_IN_USE";
 const REPEAT = "repeat the call with the same idempotency key";
 const NO_RESULT = "the call was canceled or its deadline had passed";
@@ -48,6 +49,10 @@ export interface Call<T> {
   accept(body: Record<string, unknown>): T | undefined;
 }
 
+/** The table of kinds and next steps is in docs/reference/conformance.md. `delayMs` is the least time before a retry. */
+type Kind = "unsent" | "busy" | "unconfirmed" | "broken" | "rejected" | "final";
+type Result<T> = { kind: "success"; value: T } | { kind: Kind; error: Rejected | string; delayMs?: number };
+
 /** Retries the coordinator's idempotent requests, and tracks whether a failed one may have taken effect. */
 export class Api {
   readonly #nodes: Nodes;
@@ -61,15 +66,15 @@ export class Api {
 
   async call<T>(scope: Scope, call: Call<T>): Promise<T> {
     if (this.#closed) throw new UsageError("the client is closed");
-    const passage = call.failFast ? this.#breaker.enter(this.#nodes.count) : undefined;
+    const permit = call.failFast ? this.#breaker.enter(this.#nodes.count) : undefined;
     try {
-      return await this.#retry(scope, call, passage);
+      return await this.#retry(scope, call, permit);
     } finally {
-      passage?.leave();
+      permit?.leave();
     }
   }
 
-  async #retry<T>(scope: Scope, call: Call<T>, passage: Passage | undefined): Promise<T> {
+  async #retry<T>(scope: Scope, call: Call<T>, permit: Permit | undefined): Promise<T> {
     const request = { method: call.method ?? "POST", path: call.path, body: call.body && stringify(call.body) };
     const overload = new OverloadRetries(this.#budget, call.adds, call.failFast);
     const { signal } = scope.deadline;
@@ -77,56 +82,33 @@ export class Api {
     let silences = 0;
     let last: Rejected | string = NO_RESULT;
     for (let attempt = 1; !scope.deadline.passed && !this.#closed; attempt++) {
-      const deadline = passage ? passage.admit(scope.deadline) : scope.deadline;
+      const deadline = permit ? permit.admit(scope.deadline) : scope.deadline;
       if (!deadline) {
         last = coordinatorDown(attempt === 1 ? undefined : messageOf(last));
         break;
       }
       const response = await this.#nodes.send(request, scope, silences, deadline);
-      if ("failure" in response && signal?.aborted) {
-        maybeAccepted ||= response.sent;
-        break; // a healthy node may have been holding the request
+      const failure = "failure" in response ? response : undefined;
+      const canceled = failure && signal?.aborted; // a healthy node may have been holding the request
+      if (!canceled) permit?.report("status" in response && response.status < 500);
+      if (failure?.silent) silences++;
+      const result = classify(response, call);
+      maybeAccepted ||= result.kind === "unconfirmed" || result.kind === "broken";
+      if (result.kind === "success") {
+        if (call.adds) this.#budget.earn();
+        return result.value;
       }
-      passage?.report("status" in response && response.status < 500);
-      let delayMs = 0;
-      if ("wrongCluster" in response) {
-        last = new Rejected("WRONG_CLUSTER", response.wrongCluster);
-        break;
-      } else if ("failure" in response) {
-        maybeAccepted ||= response.sent;
-        if (response.silent) silences++;
-        if (attempt === 1 || !scope.deadline.passed) last = response.failure;
-      } else if (response.status === 200) {
-        const body = parseObject(response.body);
-        const value = call.accept(body);
-        if (value !== undefined) {
-          if (call.adds) this.#budget.earn();
-          return value;
-        }
-        maybeAccepted = true;
-        last =
-          typeof body.state === "string" ? `the last reported state is ${body.state}` : "the response is not the expected one";
-      } else {
-        const { status } = response;
-        const rejected = readRejection(response);
-        const reason = rejected?.reason ?? "";
-        if (rejected && (FINAL.has(reason) || (call.optional && reason === "UPGRADE_PENDING"))) throw rejected;
-        maybeAccepted ||= !rejected || (status >= 500 && !TURNED_AWAY.has(reason));
-        last = rejected ?? `status ${status} from something other than a coordinator`;
-        const busy = status === 429 || reason === KEY_IN_USE;
-        if (!(busy || [408, 425].includes(status) || reason === "STEP_PENDING" || (status >= 500 && reason !== "INTERNAL")))
-          break;
-        // An election takes less than the second that a node without a leader asks for.
-        delayMs = Math.min(1000 * Number(response.headers["retry-after"]) || 0, busy ? Infinity : 250);
+      if (result.kind === "final") throw result.error;
+      if (canceled) break;
+      if (!failure || attempt === 1 || !scope.deadline.passed) last = result.error;
+      let delayMs: number | undefined = result.delayMs ?? 0;
+      if (result.kind === "busy" && last instanceof Rejected && "status" in response) {
         // An attempt that the deadline cuts off would turn this rejection into an unknown outcome.
-        if (reason === KEY_IN_USE && scope.deadline.remainingMs < delayMs + PATIENCE_MS) break;
-        if (rejected && overload.applies(rejected)) {
-          const pacedMs = overload.next(scope.deadline, rejected, retryDelayMs(response) || delayMs, maybeAccepted);
-          if (pacedMs === undefined) break;
-          delayMs = pacedMs;
-        }
+        if (last.reason === KEY_IN_USE && scope.deadline.remainingMs < delayMs + PATIENCE_MS) break;
+        delayMs = overload.next(scope.deadline, last, delayMs, retryDelayMs(response), maybeAccepted);
       }
-      if (!passage?.isProbe) await scope.deadline.sleep(Math.max(delayMs, backoffMs(attempt, MAX_BACKOFF_MS)));
+      if (result.kind === "rejected" || result.kind === "broken" || delayMs === undefined) break;
+      if (!permit?.isProbe) await scope.deadline.sleep(Math.max(delayMs, backoffMs(attempt, MAX_BACKOFF_MS)));
     }
     if (maybeAccepted) await call.onUnanswered?.();
     const why = typeof last === "string" ? last : last.message;
@@ -153,6 +135,31 @@ export class Api {
     this.#closed = true;
     this.#nodes.close();
   }
+}
+
+function classify<T>(response: HttpResponse | Failure | WrongCluster, call: Call<T>): Result<T> {
+  if ("wrongCluster" in response) return { kind: "rejected", error: new Rejected("WRONG_CLUSTER", response.wrongCluster) };
+  if ("failure" in response) return { kind: response.sent ? "unconfirmed" : "unsent", error: response.failure };
+  if (response.status === 200) {
+    const body = parseObject(response.body);
+    const value = call.accept(body);
+    if (value !== undefined) return { kind: "success", value };
+    if (typeof body.state === "string") return { kind: "unconfirmed", error: `the last reported state is ${body.state}` };
+    return { kind: "unconfirmed", error: "the response is not the expected one" };
+  }
+  const rejected = readRejection(response);
+  const kind = call.optional && rejected?.reason === "UPGRADE_PENDING" ? "final" : kindOf(response.status, rejected?.reason);
+  const error = rejected ?? `status ${response.status} from something other than a coordinator`;
+  // An election takes less than the second that a node without a leader asks for.
+  const longestMs = response.status === 429 || rejected?.reason === KEY_IN_USE ? Infinity : 250;
+  return { kind, error, delayMs: Math.min(1000 * Number(response.headers["retry-after"]) || 0, longestMs) };
+}
+
+function kindOf(status: number, reason: string | undefined): Kind {
+  const waits = [408, 425, 429].includes(status) || reason === "STEP_PENDING" || reason === KEY_IN_USE;
+  const temporary = waits || (status >= 500 && reason !== "INTERNAL");
+  if (reason === undefined || (status >= 500 && !UNACCEPTED.has(reason))) return temporary ? "unconfirmed" : "broken";
+  return temporary ? "busy" : FINAL.has(reason) ? "final" : "rejected";
 }
 
 export const pathOf = (id: string): string => `/v1/transactions/${encodeURIComponent(id)}`;

@@ -8,7 +8,7 @@ const PROBE_MS = 3000;
 const PROBE_INTERVAL_MS = 1000;
 
 /** The attempts of one call. */
-export interface Passage {
+export interface Permit {
   /** Whether the next attempt must follow without a backoff. */
   readonly isProbe: boolean;
   /** Returns the deadline of the next attempt, or undefined to give up. */
@@ -28,7 +28,7 @@ export class Breaker {
   #nextProbeAt = 0;
 
   /** Starts a call. During an outage, one call at a time is the probe, and tries each of the `nodes` once. */
-  enter(nodes: number): Passage {
+  enter(nodes: number): Permit {
     let isProbe = this.#isDown && !this.#isProbing && performance.now() >= this.#nextProbeAt;
     let attemptsLeft = nodes;
     let began = 0;

@@ -55,19 +55,16 @@ export class OverloadRetries {
     this.#failsFast = failsFast;
   }
 
-  /** A step that is rejected without a service is exempt: it may only be waiting for its transaction's other steps. */
-  applies(rejected: Rejected): boolean {
-    if (rejected.reason !== "OVERLOADED") return false;
-    return this.#failsFast || this.#work === "transaction" || (this.#work === "step" && Boolean(rejected.details.service));
-  }
-
   /**
    * Returns the delay before the next attempt, or undefined to give up. A request that may have been accepted is not
    * given up, because only a retry can reveal its outcome. That does not apply to a local commit that fails fast, which
-   * cannot commit without its mark.
+   * cannot commit without its mark. The response requests a delay in its header, and more precisely in its body.
    */
-  next(deadline: Deadline, rejected: Rejected, retryAfterMs: number, maybeAccepted: boolean): number | undefined {
-    this.#backoffMs = Math.max(retryAfterMs, MIN_BACKOFF_MS, Math.min(2 * this.#backoffMs, MAX_BACKOFF_MS));
+  next(deadline: Deadline, rejected: Rejected, headerMs: number, bodyMs: number, maybeAccepted: boolean): number | undefined {
+    // A step that is rejected without a service is exempt: it may only be waiting for its transaction's other steps.
+    const isLimited = this.#failsFast || this.#work === "transaction" || (this.#work === "step" && rejected.details.service);
+    if (rejected.reason !== "OVERLOADED" || !isLimited) return headerMs;
+    this.#backoffMs = Math.max(bodyMs || headerMs, MIN_BACKOFF_MS, Math.min(2 * this.#backoffMs, MAX_BACKOFF_MS));
     const delayMs = this.#backoffMs * (1 + Math.random() / 2);
     if (maybeAccepted && !this.#failsFast) return delayMs;
     if (this.#failsFast && (rejected.details.cause === "service_down" || this.#waitedMs + delayMs > MAX_STEP_BACKOFF_MS))

@@ -32,7 +32,7 @@ class Breaker:
         self._next_probe_at = 0.0
 
     @contextmanager
-    def admit(self) -> Iterator["Admitted"]:
+    def admit(self) -> Iterator["Permit"]:
         """Enclose a submission, or reject it."""
         with self._lock:
             now, probes = time.monotonic(), self._down
@@ -42,7 +42,7 @@ class Breaker:
                 self._silent_since = None
             self._probing |= probes
         try:
-            yield Admitted(self, self._nodes if probes else 0)
+            yield Permit(self, self._nodes if probes else 0)
         finally:
             if probes:
                 with self._lock:
@@ -77,13 +77,13 @@ class Breaker:
             return self._down
 
 
-class Admitted:
+class Permit:
     """One submission. A probe tries each node once, and continues as an ordinary call if one responds."""
 
     def __init__(self, breaker: Breaker, probes: int):
         self._breaker, self._probes = breaker, probes
-        self._began = time.monotonic()
-        self._probe_ends = self._began + _PROBE_WAIT
+        self._began: float | None = None  # of the current attempt, until it gets a sign of life
+        self._probe_ends = time.monotonic() + _PROBE_WAIT
 
     def begin_attempt(self) -> float:
         """Return how long the attempt may take."""
@@ -91,11 +91,13 @@ class Admitted:
         return max(_MIN_ATTEMPT, self._probe_ends - self._began if self._probes else self._breaker.opens_in())
 
     def responded(self) -> None:
-        self._probes = 0
+        self._probes, self._began = 0, None
         self._breaker.responded()
 
     def failed(self, error: str) -> Rejected | None:
         """Return the call's error, if it must give up."""
+        if self._began is None:
+            return None
         down = self._breaker.failed(self._began, error)
         self._probes = max(0, self._probes - 1) if time.monotonic() < self._probe_ends else 0
         return self._breaker.rejection() if down and not self._probes else None

@@ -182,8 +182,8 @@ class LocalCommit:
     @contextmanager
     def _admitted(self, scope: Scope) -> Iterator[None]:
         """Enclose a request that precedes the mark. With `fail_fast`, it gives up during an outage."""
-        with self._protocol.nodes.breaker.admit() if self._protocol.local.fail_fast else nullcontext() as admitted:
-            scope.fail_fast = admitted
+        with self._protocol.nodes.breaker.admit() if self._protocol.local.fail_fast else nullcontext() as permit:
+            scope.fail_fast = permit
             yield
 
     async def _send(self) -> View:

@@ -1,16 +1,17 @@
 """Requests to the coordinator: failover, retries, and what a failure proves."""
 
+import math
 import random
 import re
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, Literal, TypeAlias
 
 import httpx2
 
 from . import _json
-from ._breaker import Admitted, Breaker
+from ._breaker import Breaker, Permit
 from ._errors import Rejected, UsageError
 from ._idempotency import replays
 from ._io import IO, BlockingIO, in_thread
@@ -36,7 +37,9 @@ _FINAL = {
     "COMMIT_ASKED",
 }
 # The only reasons with a 5xx status that prove that the attempt had no effect.
-_NEVER_ACCEPTED = {"OVERLOADED", "NOT_READY", "NOT_LEADER", "UPGRADE_PENDING", "HISTORY_INCOMPLETE", "CLUSTER_HELD"}
+_UNACCEPTED = {"OVERLOADED", "NOT_READY", "NOT_LEADER", "UPGRADE_PENDING", "HISTORY_INCOMPLETE", "CLUSTER_HELD"}
+# The table of kinds and next steps is in docs/reference/conformance.md.
+_Kind: TypeAlias = Literal["success", "unsent", "busy", "unconfirmed", "broken", "rejected", "final"]
 
 
 class Unanswered(Exception):
@@ -60,7 +63,7 @@ class Scope:
     """How long a node may hold a request. A long wait becomes a series of requests."""
     sent: bool = False
     """Whether a request may have reached a node."""
-    fail_fast: Admitted | None = None
+    fail_fast: Permit | None = None
     """Set while a request of a local commit is sent that must not wait for an outage to end."""
 
     def within(self, seconds: float) -> "Scope":
@@ -71,19 +74,30 @@ class Scope:
 
 
 @dataclass(slots=True)
-class _Failure:
-    """How an attempt failed."""
+class _Request:
+    """The arguments of `Nodes.request`, and how long a node may be silent at the next attempt."""
 
-    message: str
+    scope: Scope
+    method: str
+    path: str
+    body: bytes | None
+    id: str | None
+    key: str | None
+    until: Callable[[View], bool] | None
+    patience: float
+
+
+@dataclass(slots=True)
+class _Result:
+    kind: _Kind
+    message: str = ""
     rejection: Rejected | None = None
-    taken: bool = False  # it may have had an effect
-    retry: bool = True
-    move: bool = True  # use the next node
-    silent: bool = False
-    held: bool = False  # the node held the request for as long as it was allowed to
-    alive: bool = False  # the coordinator is working, although the request has not succeeded
-    wait: float = 0
-    margin: float = 0  # how much time must be left for a retry
+    delay: float = 0  # the least time before a retry
+    view: View = field(default_factory=dict)
+
+
+class _NoResponse(Exception):
+    """No coordinator has responded. The cause is the transport's error, if there was one."""
 
 
 class Nodes:
@@ -114,62 +128,48 @@ class Nodes:
         """Repeat a request until it gets a 200 that is about the transaction `id` and satisfies `until`.
 
         The committed holder of the idempotency key `key` may stand in for that transaction.
-
         Raises Rejected if no attempt had an effect, and Unanswered if one may have had.
         """
-        taken, backoff, patience = False, 0.01, _PATIENCE
-        failure = _Failure("the deadline has passed")
+        request = _Request(scope, method, path, body, id, key, until, _PATIENCE)
         overload = OverloadRetries(self._budget, adds, fail_fast=bool(scope.fail_fast))
+        maybe_accepted, backoff = False, 0.01
+        result = _Result("unsent", "the deadline has passed")
         while (remaining := scope.remaining()) > 0:
-            timeout = min(patience, remaining)
-            if scope.fail_fast:
-                timeout = min(timeout, scope.fail_fast.begin_attempt())
+            timeout = min(request.patience, remaining, scope.fail_fast.begin_attempt() if scope.fail_fast else math.inf)
             if self._cluster is None:
                 await self._identify(timeout)
-            index, cluster = self._index, scope.cluster or self._cluster
-            try:
-                outcome = await self._attempt(
-                    self._urls[index], cluster, scope, timeout, method, path, body, id, key, until
-                )
-            except BaseException:  # such as a cancellation, or a time limit that a signal handler raises
-                self._suspect(index)
-                raise
-            if scope.fail_fast and (not isinstance(outcome, _Failure) or outcome.alive):
-                scope.fail_fast.responded()
-            if not isinstance(outcome, _Failure):
-                scope.cluster = cluster
+            cluster = scope.cluster or self._cluster
+            result = await self._attempt(request, cluster, timeout)
+            if result.kind in ("success", "unconfirmed", "broken"):
+                maybe_accepted, scope.cluster = True, cluster
+            if result.kind == "success":
                 if adds:
                     self._budget.earn()
-                return outcome
-            failure = outcome
-            log.debug("%s %s failed: %s", method, path, failure.message)
-            if failure.taken:
-                taken, scope.cluster = True, cluster
-            if failure.held or (failure.silent and timeout < _PATIENCE):
-                self._suspect(index)
-            elif failure.move and self._index == index:
-                self._index = (index + 1) % len(self._urls)
-            if scope.fail_fast and not failure.alive and (outage := scope.fail_fast.failed(failure.message)):
-                failure.rejection = outage
-                break
-            if not await_upgrade and failure.rejection and failure.rejection.reason == "UPGRADE_PENDING":
-                break
-            if failure.silent:
-                patience = min(patience * 1.5, 30)
-            pause = max(failure.wait, random.uniform(backoff / 2, backoff))
-            if failure.rejection and overload.applies(failure.rejection):
-                paced = overload.next(scope.remaining(), failure.rejection, failure.wait, taken)
-                if paced is None:
+                return result.view
+            log.debug("%s %s failed: %s", method, path, result.message)
+            if scope.fail_fast and (outage := scope.fail_fast.failed(result.message)):
+                result = _Result("rejected", result.message, outage)
+            delay = max(result.delay, random.uniform(backoff / 2, backoff))
+            match result.kind, result.rejection:
+                case "final", Rejected() as rejection:
+                    raise rejection
+                case "busy", Rejected() as rejection if overload.applies(rejection):
+                    delay = overload.next(scope.remaining(), rejection, result.delay, maybe_accepted)
+                case "busy", Rejected(reason="IDEMPOTENCY_KEY_IN_USE") if delay + _KEY_MARGIN >= scope.remaining():
+                    break  # an attempt that the deadline cuts off would turn this rejection into an unknown outcome
+                case "busy", Rejected(reason="UPGRADE_PENDING") if not await_upgrade:
                     break
-                pause = paced
-            if not failure.retry or pause + failure.margin >= scope.remaining():
+            if result.kind in ("rejected", "broken") or delay >= scope.remaining():
                 break
-            await self.io.sleep(pause)
+            await self.io.sleep(delay)
             backoff = min(backoff * 2, MAX_BACKOFF)
-        rejection = failure.rejection
-        if taken and not (rejection and rejection.reason in _FINAL):
-            raise Unanswered(failure.message, rejection)
-        raise rejection or Rejected("UNAVAILABLE", failure.message)
+        if maybe_accepted:
+            raise Unanswered(result.message, result.rejection)
+        raise result.rejection or Rejected("UNAVAILABLE", result.message)
+
+    def _leave(self, index: int) -> None:
+        if self._index == index:  # otherwise a concurrent request has already moved on
+            self._index = (index + 1) % len(self._urls)
 
     def _suspect(self, index: int) -> None:
         """Leave a node at which a request ran out of time, but only for one that passes a health check.
@@ -199,95 +199,86 @@ class Nodes:
             await io.close()
         return not response.is_server_error
 
-    async def _attempt(
-        self,
-        url: str,
-        cluster: str | None,
-        scope: Scope,
-        timeout: float,
-        method: str,
-        path: str,
-        body: bytes | None,
-        id: str | None,
-        key: str | None,
-        until: Callable[[View], bool] | None,
-    ) -> View | _Failure:
-        if cluster is None or self._clusters.get(url) != cluster:
-            if failure := await self._probe(url, timeout):
-                return failure
-            if cluster is None:
-                return _Failure("no node was reachable", move=False)
-            if self._clusters.get(url) != cluster:
-                return self._other_cluster(url, cluster, scope)
-        headers = {
-            "Assent-Cluster": cluster,
-            "Assent-Timeout": f"{max(10, int(1000 * min(scope.hold, 0.8 * timeout)))}ms",
-            **scope.headers,
-            **self._settings.credentials(),
-        }
-        if body is not None:
-            headers["Content-Type"] = "application/json"
-        scope.sent = True
-        response = await self._send(url, method, path, headers, body, timeout)
-        if isinstance(response, _Failure):
-            return response
+    async def _attempt(self, request: _Request, cluster: str | None, timeout: float) -> _Result:
+        """Send a request to the current node, and classify the result. A node that fails is left."""
+        scope, index, sent = request.scope, self._index, False
+        url = self._urls[index]
+        try:
+            if cluster is None or self._clusters.get(url) != cluster:
+                await self._probe(url, timeout)
+                if cluster is None:
+                    return _Result("unsent", "no node was reachable")
+                if self._clusters.get(url) != cluster:
+                    return self._other_cluster(index, cluster, scope, maybe_accepted=False)
+            hold = f"{max(10, int(1000 * min(scope.hold, 0.8 * timeout)))}ms"
+            headers = {"Assent-Cluster": cluster, "Assent-Timeout": hold, **scope.headers}
+            headers |= self._settings.credentials()
+            if request.body is not None:
+                headers["Content-Type"] = "application/json"
+            scope.sent = sent = True
+            response = await self._send(url, request.method, request.path, headers, request.body, timeout)
+        except _NoResponse as error:
+            if timed_out := isinstance(error.__cause__, httpx2.TimeoutException):
+                request.patience = min(request.patience * 1.5, 30)
+            (self._suspect if timed_out and timeout < _PATIENCE else self._leave)(index)
+            unsent = not sent or isinstance(error.__cause__, httpx2.ConnectError | httpx2.ConnectTimeout)
+            return _Result("unsent" if unsent else "unconfirmed", str(error))
+        except BaseException:  # such as a cancellation, or a time limit that a signal handler raises
+            self._suspect(index)
+            raise
+        return self._classify(request, index, cluster, response)
+
+    def _classify(self, request: _Request, index: int, cluster: str, response: httpx2.Response) -> _Result:
+        url, status, scope = self._urls[index], response.status_code, request.scope
         responder = response.headers.get("Assent-Cluster")
         if responder and responder != cluster:
             self._clusters[url] = responder
-            failure = self._other_cluster(url, cluster, scope)
-            failure.taken = response.status_code != 421
-            return failure
+            return self._other_cluster(index, cluster, scope, maybe_accepted=status != 421)
         view = _object(response.content)
-        if response.status_code != 200:
-            failure = _failure_of(url, response, view)
-            for detail in _details(view):  # a request that times out reports the state, which may be enough
-                if response.status_code == 504 and until and detail.get("id") == id:
-                    if until(detail):
-                        return detail
-                    failure.alive = True
-            return failure
-        about = view.get("transaction", view)
-        requested = not id or (isinstance(about, dict) and about.get("id") == id) or replays(view, key)
-        if not responder or not view or not requested:
-            return _Failure(f"the response from {url} is not the coordinator's", taken=True)
-        if until and not until(view):
-            return _Failure(f"the transaction is still {view.get('state')}", taken=True, move=False, alive=True)
-        return view
+        if status == 200:
+            about = view.get("transaction", view)
+            requested = not request.id or (isinstance(about, dict) and about.get("id") == request.id)
+            if not responder or not view or not (requested or replays(view, request.key)):
+                self._leave(index)
+                return _Result("unconfirmed", f"the response from {url} is not the coordinator's")
+            result, states = _Result("unconfirmed", f"the transaction is still {view.get('state')}"), [view]
+        else:  # a request that times out reports the state, which may be enough
+            result = _classify_error(url, response, view)
+            states = [d for d in _details(view) if status == 504 and request.until and d.get("id") == request.id]
+        if scope.fail_fast and (states or (result.rejection and status < 500)):
+            scope.fail_fast.responded()
+        for state in states:
+            if not request.until or request.until(state):
+                return _Result("success", view=state)
+        if 502 <= status <= 504:
+            (self._suspect if status == 504 and result.rejection else self._leave)(index)
+        return result
 
     async def _send(
-        self,
-        url: str,
-        method: str,
-        path: str,
-        headers: Mapping[str, str],
-        body: bytes | None,
-        timeout: float,
-    ) -> httpx2.Response | _Failure:
+        self, url: str, method: str, path: str, headers: Mapping[str, str], body: bytes | None, timeout: float
+    ) -> httpx2.Response:
         request = httpx2.Request(method, url + path, headers=headers, content=body, extensions=_timeouts(timeout))
         try:
             return await self.io.send(request)
         except (httpx2.RequestError, OSError) as error:
             self._clusters.pop(url, None)  # another process may take over the address
-            return _Failure(
-                f"{url}: {str(error) or type(error).__name__}",
-                taken=not isinstance(error, httpx2.ConnectError | httpx2.ConnectTimeout),
-                silent=isinstance(error, httpx2.TimeoutException),
-            )
+            raise _NoResponse(f"{url}: {str(error) or type(error).__name__}") from error
 
-    async def _probe(self, url: str, timeout: float) -> _Failure | None:
+    async def _probe(self, url: str, timeout: float) -> None:
         """Ask an endpoint for its cluster, without the token."""
         self._settings.credentials()  # reloads the CAs and the client certificate
         response = await self._send(url, "GET", "/v1/cluster", {}, None, timeout)
-        if isinstance(response, _Failure):
-            return _Failure(response.message, silent=response.silent)
         if not (cluster := response.headers.get("Assent-Cluster")):
-            return _Failure(f"{url} responded with status {response.status_code}, and did not name its cluster")
+            raise _NoResponse(f"{url} responded with status {response.status_code}, and did not name its cluster")
         self._clusters[url] = cluster
-        return None
 
     async def _identify(self, timeout: float) -> None:
         async def probe(url: str) -> bool:
-            return await self._probe(url, timeout) is None
+            try:
+                await self._probe(url, timeout)
+            except _NoResponse:
+                return False
+            return True
 
         try:
             await self.io.race(map(probe, self._urls), _STRAGGLER_WAIT)
@@ -303,13 +294,17 @@ class Nodes:
             url = random.choice(list(found))  # spreads the clients over the nodes
             self._index, self._cluster = self._urls.index(url), found[url]
 
-    def _other_cluster(self, url: str, cluster: str, scope: Scope) -> _Failure:
+    def _other_cluster(self, index: int, cluster: str, scope: Scope, *, maybe_accepted: bool) -> _Result:
+        self._leave(index)
         found = {self._clusters.get(each) for each in self._urls}
         if len(found) == 1 and None not in found:  # all endpoints have moved, and new transactions follow them
             (self._cluster,) = found
+        url = self._urls[index]
         message = f"{url} belongs to the cluster {self._clusters.get(url)}, not to {cluster}"
-        hopeful = cluster in found or None in found or (scope.cluster is None and len(found) == 1)
-        return _Failure(message, Rejected("WRONG_CLUSTER", message), retry=hopeful)
+        rejection = Rejected("WRONG_CLUSTER", message)
+        if cluster in found or None in found or (scope.cluster is None and len(found) == 1):
+            return _Result("unconfirmed" if maybe_accepted else "unsent", message, rejection)
+        return _Result("broken" if maybe_accepted else "rejected", message, rejection)
 
 
 def _timeouts(seconds: float) -> dict[str, Any]:
@@ -329,29 +324,28 @@ def _details(status: View) -> list[View]:
     return [detail for detail in details if isinstance(detail, dict)] if isinstance(details, list) else []
 
 
-def _failure_of(url: str, response: httpx2.Response, body: View) -> _Failure:
-    status = response.status_code
+def _classify_error(url: str, response: httpx2.Response, body: View) -> _Result:
+    status, delay = response.status_code, _requested_delay(response, body)
     info = next((detail for detail in _details(body) if detail.get("domain") == "assent"), {})
-    failure = _Failure(f"{url} responded with status {status}", taken=True, move=502 <= status <= 504)
-    if reason := info.get("reason"):
-        failure.rejection = Rejected(reason, body.get("message", ""), info.get("metadata"))
-        failure.held = status == 504
-        failure.alive = status < 500
-        failure.message = str(failure.rejection)
-        failure.taken = status >= 500 and reason not in _NEVER_ACCEPTED
-    failure.retry = status in (408, 425, 429) or reason == "STEP_PENDING" or (status >= 500 and reason != "INTERNAL")
-    if in_use := reason == "IDEMPOTENCY_KEY_IN_USE":
-        # An attempt that the deadline cuts off would turn this rejection into an unknown outcome.
-        failure.retry, failure.margin = True, _KEY_MARGIN
-    after = _retry_after(response, body)
-    failure.wait = after if status == 429 or in_use else min(after, 0.25)  # elections are quick
-    return failure
+    reason = info.get("reason")
+    rejection = Rejected(reason, body.get("message", ""), info.get("metadata")) if reason else None
+    if status != 429 and reason != "IDEMPOTENCY_KEY_IN_USE":
+        delay = min(delay, 0.25)  # elections are quick
+    message = str(rejection or f"{url} responded with status {status}")
+    return _Result(_kind_of(status, reason), message, rejection, delay)
 
 
-def _retry_after(response: httpx2.Response, body: View) -> float:
-    """Return the requested delay, or 0. The body of a 429 is more precise than the header."""
-    details = _details(body) if response.status_code == 429 else []
-    for detail in details:
+def _kind_of(status: int, reason: str | None) -> _Kind:
+    waits = status in (408, 425, 429) or reason in ("STEP_PENDING", "IDEMPOTENCY_KEY_IN_USE")
+    temporary = waits or (status >= 500 and reason != "INTERNAL")
+    if not reason or (status >= 500 and reason not in _UNACCEPTED):
+        return "unconfirmed" if temporary else "broken"
+    return "busy" if temporary else "final" if reason in _FINAL else "rejected"
+
+
+def _requested_delay(response: httpx2.Response, body: View) -> float:
+    """The body of a 429 is more precise than the header, which has whole seconds."""
+    for detail in _details(body) if response.status_code == 429 else []:
         if delay := re.fullmatch(r"(\d+(\.\d+)?)s", str(detail.get("retryDelay"))):
             return float(delay[1])
     header = response.headers.get("Retry-After", "")

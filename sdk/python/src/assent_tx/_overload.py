@@ -1,5 +1,6 @@
 """Bounds the retries of requests that are rejected with OVERLOADED. The rule is in docs/reference/errors.md."""
 
+import math
 import random
 import threading
 import time
@@ -70,14 +71,14 @@ class OverloadRetries:
             return True
         return self._work == "step" and "service" in rejected.metadata
 
-    def next(self, remaining: float, rejected: Rejected, retry_after: float, maybe_accepted: bool) -> float | None:
-        """Return the delay before the next attempt, or None to give up.
+    def next(self, remaining: float, rejected: Rejected, retry_after: float, maybe_accepted: bool) -> float:
+        """Return the delay before the next attempt, which is infinite to give up.
 
         A request that may have been accepted is not given up, because only a retry can reveal its outcome.
         A local commit that fails fast is the exception: it cannot commit without its mark.
         """
         if self._fail_fast and rejected.metadata.get("cause") == "service_down":
-            return None
+            return math.inf
         self._backoff = max(retry_after, _MIN_BACKOFF, min(2 * self._backoff, _MAX_BACKOFF))
         delay = self._backoff * random.uniform(1, 1.5)
         if maybe_accepted and not self._fail_fast:
@@ -85,6 +86,6 @@ class OverloadRetries:
         too_late = remaining < delay + _MARGIN
         held_too_long = (self._work == "step" or self._fail_fast) and self._waited >= _MAX_STEP_BACKOFF
         if too_late or held_too_long or not self._budget.spend(rejected.metadata.get("service", "")):
-            return None
+            return math.inf
         self._waited += delay
         return delay

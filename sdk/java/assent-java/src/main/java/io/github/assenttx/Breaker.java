@@ -21,10 +21,10 @@ final class Breaker {
   private boolean probing;
 
   /** Starts a call. During an outage, one call at a time is the probe, and tries each of the nodes once. */
-  synchronized Passage enter(int nodes) {
+  synchronized Permit enter(int nodes) {
     boolean probe = down && !probing && System.nanoTime() - nextProbeNanos >= 0;
     probing |= probe;
-    return new Passage(probe, nodes);
+    return new Permit(probe, nodes);
   }
 
   static RejectedException rejection(String last) {
@@ -48,13 +48,13 @@ final class Breaker {
   }
 
   /** The attempts of one call. */
-  final class Passage implements AutoCloseable {
+  final class Permit implements AutoCloseable {
     private final Deadline probeDeadline = Deadline.after(PROBE);
     private boolean probe;
     private int attemptsLeft;
     private long beganNanos;
 
-    private Passage(boolean probe, int nodes) {
+    private Permit(boolean probe, int nodes) {
       this.probe = probe;
       this.attemptsLeft = nodes;
     }

@@ -22,21 +22,21 @@ final class OverloadRetries {
     this.work = work;
   }
 
-  /** A step that is rejected without a service is exempt: it may only be waiting for its transaction's other steps. */
-  boolean applies(String reason, String service) {
-    return reason.equals("OVERLOADED") && work != NewWork.NONE && (work != NewWork.STEP || !service.isEmpty());
-  }
-
   /**
    * Returns the milliseconds until the next attempt, or nothing to give up. A request that may have been accepted is not given up,
    * because only a retry can reveal its outcome. That does not apply to one that fails fast.
    */
-  OptionalLong next(Deadline deadline, String service, String cause, long retryAfterMillis, boolean maybeAccepted) {
+  OptionalLong next(Deadline deadline, RejectedException rejection, long retryAfterMillis, boolean maybeAccepted) {
+    String service = rejection.metadata().getOrDefault("service", "");
+    // A step that is rejected without a service is exempt: it may only be waiting for its transaction's other steps.
+    if (!rejection.reason().equals("OVERLOADED") || work == NewWork.NONE || work == NewWork.STEP && service.isEmpty()) {
+      return OptionalLong.of(retryAfterMillis);
+    }
     long doubled = Math.min(2 * backoffMillis, MAX_BACKOFF_MILLIS);
     backoffMillis = Math.max(Math.max(retryAfterMillis, MIN_BACKOFF_MILLIS), doubled);
     long delay = backoffMillis + ThreadLocalRandom.current().nextLong(backoffMillis / 2);
     boolean failsFast = work == NewWork.FAILING_FAST;
-    if (failsFast && (cause.equals("service_down") || waitedMillis + delay > MAX_STEP_BACKOFF_MILLIS)) {
+    if (failsFast && ("service_down".equals(rejection.metadata().get("cause")) || waitedMillis + delay > MAX_STEP_BACKOFF_MILLIS)) {
       return OptionalLong.empty();
     }
     if (maybeAccepted && !failsFast) {

@@ -24,13 +24,14 @@ import org.jspecify.annotations.Nullable;
 /** The requests of one transaction, which all go to one cluster. Every request is idempotent, and is retried until it has a response. */
 final class Session {
   private static final long HOLD_MILLIS = 2000;
-  private static final long FIRST_WAIT_MILLIS = 3000;
-  private static final long MAX_WAIT_MILLIS = 24_000;
+  private static final long FIRST_PATIENCE_MILLIS = 3000;
+  private static final long MAX_PATIENCE_MILLIS = 24_000;
   private static final long FIRST_BACKOFF_MILLIS = 10;
   private static final long MAX_BACKOFF_MILLIS = 1000;
-  private static final long UNREADY_BACKOFF_MILLIS = 250;
+  private static final long UNREADY_BACKOFF_MILLIS = 250; // an election takes less than the second that a node asks for
   /** The least time that another wait for an idempotency key needs. */
   private static final long KEY_MARGIN_MILLIS = 1000;
+  private static final String EARLIER_ATTEMPT = "; an earlier attempt may have been accepted";
   private static final Duration DETACHED_TIMEOUT = Duration.ofSeconds(10);
   private static final long DETACHED_WAIT_MILLIS = 250;
 
@@ -39,7 +40,7 @@ final class Session {
       "INVALID_ID", "ID_CONFLICT", "ALREADY_COMMITTED", "ONE_PHASE_PENDING", "NOT_INTERACTIVE", "STEP_CONFLICT", "COMMIT_ASKED",
       "IDEMPOTENCY_KEY_HAZARD");
   /** Reasons with a 5xx status that prove that the attempt had no effect. */
-  private static final Set<String> TURNED_AWAY = Set.of(
+  private static final Set<String> UNACCEPTED = Set.of(
       "OVERLOADED", "NOT_READY", "NOT_LEADER", "UPGRADE_PENDING", "HISTORY_INCOMPLETE", "CLUSTER_HELD");
 
   private final Nodes nodes;
@@ -107,156 +108,164 @@ final class Session {
   /** Sends a request that may add work, which is given up under overload. */
   Json call(NewWork work, String method, String path, @Nullable Json body, Deadline deadline, Predicate<Json> wanted)
       throws NoResponseException {
-    return retry(work, new Attempts(work, null, method, path, body, wanted), deadline);
+    return new Request(work, method, path, body, wanted).send(deadline);
   }
 
   /** Sends a submission. If a node does not know a field of one body, the attempts continue with the next body. */
   Json submit(NewWork work, List<Json> bodies, Deadline deadline, Predicate<Json> wanted) throws NoResponseException {
-    try (Breaker.Passage passage = enter(work)) {
-      Attempts attempts = new Attempts(work, passage, "POST", "/v1/transactions", bodies.get(0), wanted);
-      attempts.fallbacks = bodies.listIterator(1);
-      return retry(work, attempts, deadline);
-    }
+    Request request = new Request(work, "POST", "/v1/transactions", bodies.get(0), wanted);
+    request.fallbacks = bodies.listIterator(1);
+    return request.send(deadline);
   }
 
   /** Sends an order request until the mark may run, or the transaction is decided. It fails fast like a submission, but adds no work. */
   Json order(String id, boolean failFast, Deadline deadline) throws NoResponseException {
-    NewWork rule = failFast ? NewWork.FAILING_FAST : NewWork.NONE;
-    Predicate<Json> wanted = view -> describes(view, id) && (view.get("awaits_local_commit").isTrue() || Transaction.isDecided(view));
-    try (Breaker.Passage passage = enter(rule)) {
-      return retry(NewWork.NONE, new Attempts(rule, passage, "POST", "/v1/transactions/" + id + "/order", Json.object(), wanted), deadline);
-    }
-  }
-
-  private Breaker.@Nullable Passage enter(NewWork work) {
-    return work == NewWork.FAILING_FAST ? nodes.breaker().enter(nodes.size()) : null;
+    Request request = new Request(failFast ? NewWork.FAILING_FAST : NewWork.NONE, "POST", "/v1/transactions/" + id + "/order",
+        Json.object(), view -> describes(view, id) && (view.get("awaits_local_commit").isTrue() || Transaction.isDecided(view)));
+    request.addsWork = false;
+    return request.send(deadline);
   }
 
   /** Sends a request that has a fallback for older clusters, and so does not wait for their upgrade. */
   Json callOptional(String method, String path, Json body, Deadline deadline) throws NoResponseException {
-    Attempts attempts = new Attempts(NewWork.NONE, null, method, path, body, Json::isObject);
-    attempts.awaitsUpgrade = false;
-    return retry(NewWork.NONE, attempts, deadline);
+    Request request = new Request(NewWork.NONE, method, path, body, Json::isObject);
+    request.awaitsUpgrade = false;
+    return request.send(deadline);
   }
 
-  private Json retry(NewWork work, Attempts attempts, Deadline deadline) throws NoResponseException {
-    long backoff = FIRST_BACKOFF_MILLIS;
-    for (int n = 1; !deadline.hasPassed(); n++) {
-      Deadline held = Deadline.after(Duration.ofMillis(MAX_BACKOFF_MILLIS));
-      Json response = attempts.next(deadline);
-      if (response != null) {
-        if (work != NewWork.NONE) {
-          nodes.retryBudget().earn();
-        }
-        return response;
-      }
-      if (held.hasPassed()) { // the attempt was a wait, for example for a lock
-        backoff = FIRST_BACKOFF_MILLIS;
-      }
-      if (!attempts.fellBack && (attempts.passage == null || !attempts.passage.isProbe())) {
-        deadline.sleep(Math.max(attempts.retryAfterMillis, ThreadLocalRandom.current().nextLong(backoff / 2, backoff + 1)));
-      }
-      if (n % nodes.size() == 0) {
-        backoff = Math.min(2 * backoff, MAX_BACKOFF_MILLIS);
-      }
-    }
-    String end = Thread.currentThread().isInterrupted() ? "the thread was interrupted" : "the deadline has passed";
-    throw new NoResponseException(end + "; last: " + attempts.last, attempts.maybeAccepted);
-  }
-
-  /** What the attempts of one request have shown so far. */
-  private final class Attempts {
-    private final Breaker.@Nullable Passage passage;
+  /** A request, and what its attempts have shown so far. It must be sent, which releases its permit. */
+  private final class Request {
+    private final Breaker.@Nullable Permit permit;
     private final String method;
     private final String path;
     private final Predicate<Json> wanted;
     private final OverloadRetries overload;
     private @Nullable Json body;
     private Iterator<Json> fallbacks = Collections.emptyIterator();
-    /** Whether the latest attempt has replaced the body, so that the next one needs no backoff. */
-    private boolean fellBack;
+    private boolean addsWork;
     private boolean awaitsUpgrade = true;
     private boolean maybeAccepted;
-    private long waitMillis = FIRST_WAIT_MILLIS;
-    private long retryAfterMillis;
+    private long patienceMillis = FIRST_PATIENCE_MILLIS;
     private String last = "no attempt";
 
-    Attempts(NewWork work, Breaker.@Nullable Passage passage, String method, String path, @Nullable Json body, Predicate<Json> wanted) {
-      this.passage = passage;
+    Request(NewWork work, String method, String path, @Nullable Json body, Predicate<Json> wanted) {
+      this.permit = work == NewWork.FAILING_FAST ? nodes.breaker().enter(nodes.size()) : null;
       this.method = method;
       this.path = path;
       this.body = body;
       this.wanted = wanted;
       this.overload = new OverloadRetries(nodes.retryBudget(), work);
+      this.addsWork = work != NewWork.NONE;
     }
 
-    /** Makes an attempt, and returns null if another is needed. */
-    @Nullable Json next(Deadline deadline) throws NoResponseException {
-      long allowed = passage == null ? waitMillis : Math.min(waitMillis, passage.admit());
+    /** The request loop, whose table of kinds and next steps is in docs/reference/conformance.md. */
+    Json send(Deadline deadline) throws NoResponseException {
+      try (permit) {
+        long backoff = FIRST_BACKOFF_MILLIS;
+        for (int n = 1; !deadline.hasPassed(); n++) {
+          Deadline held = Deadline.after(Duration.ofMillis(MAX_BACKOFF_MILLIS));
+          Result result = attempt(deadline);
+          last = result.message();
+          maybeAccepted |= result.kind() == Kind.UNCONFIRMED;
+          if (result.kind() == Kind.SUCCESS) {
+            if (addsWork) {
+              nodes.retryBudget().earn();
+            }
+            return result.body();
+          }
+          backoff = held.hasPassed() ? FIRST_BACKOFF_MILLIS : backoff; // a long attempt was a wait, for example for a lock
+          if (result.info().get("reason").string().equals("UNKNOWN_FIELD") && fallbacks.hasNext()) {
+            body = fallbacks.next();
+          } else {
+            long delay = switch (result.kind()) {
+              case BUSY -> pace(result, deadline);
+              case BROKEN -> throw new NoResponseException(last);
+              case REJECTED -> throw giveUp(result.rejection(), new NoResponseException(last + EARLIER_ATTEMPT));
+              case FINAL -> throw result.rejection();
+              default -> result.delayMillis();
+            };
+            long jittered = ThreadLocalRandom.current().nextLong(backoff / 2, backoff + 1);
+            deadline.sleep(permit != null && permit.isProbe() ? 0 : Math.max(delay, jittered));
+          }
+          backoff = n % nodes.size() == 0 ? Math.min(2 * backoff, MAX_BACKOFF_MILLIS) : backoff;
+        }
+      }
+      String end = Thread.currentThread().isInterrupted() ? "the thread was interrupted" : "the deadline has passed";
+      throw new NoResponseException(end + "; last: " + last, maybeAccepted);
+    }
+
+    /** Returns the delay before the retry of a busy attempt, or gives up. */
+    private long pace(Result result, Deadline deadline) throws NoResponseException {
+      RejectedException rejection = result.rejection();
+      if (!awaitsUpgrade && rejection.reason().equals("UPGRADE_PENDING")) {
+        throw rejection;
+      }
+      // An attempt that the deadline cuts off would turn this rejection into an unknown outcome.
+      if (rejection.reason().equals("IDEMPOTENCY_KEY_IN_USE") && deadline.millisLeft() <= result.delayMillis() + KEY_MARGIN_MILLIS) {
+        throw giveUp(rejection, new NoResponseException(last + EARLIER_ATTEMPT));
+      }
+      return overload.next(deadline, rejection, result.delayMillis(), maybeAccepted)
+          .orElseThrow(() -> giveUp(rejection, new NoResponseException(rejection)));
+    }
+
+    /** Throws the rejection, unless an attempt may have been accepted. */
+    private NoResponseException giveUp(RejectedException rejection, NoResponseException unknown) {
+      if (!maybeAccepted) {
+        throw rejection;
+      }
+      return unknown;
+    }
+
+    /** Sends the request to the current node, and classifies the result. A node that fails is left. */
+    private Result attempt(Deadline deadline) throws NoResponseException {
+      long allowed = permit == null ? patienceMillis : Math.min(patienceMillis, permit.admit());
       if (allowed <= 0) {
-        throw giveUp(Breaker.rejection(last));
+        RejectedException outage = Breaker.rejection(last);
+        throw giveUp(outage, new NoResponseException(outage));
       }
       URI url = nodes.current();
       long wait = Math.max(1, Math.min(allowed, deadline.millisLeft()));
       boolean alive = false;
       boolean sent = false;
-      retryAfterMillis = 0;
-      fellBack = false;
       try {
         String expected = cluster;
         if (expected == null) {
           expected = nodes.cluster(wait);
           cluster = expected;
-          url = nodes.current(); // discovery may have skipped a silent endpoint
+          url = nodes.current(); // discovery has chosen an endpoint
         }
         if (!nodes.belongs(url, expected, wait)) {
-          skipForeign(url, expected);
-          return null;
+          nodes.skip(url);
+          String message = url + " does not belong to cluster " + expected;
+          if (nodes.allForeign(expected)) {
+            throw giveUp(new RejectedException("WRONG_CLUSTER", message, Map.of()), new NoResponseException(message));
+          }
+          return new Result(Kind.UNSENT, message);
         }
         sent = true;
         HttpResponse<byte[]> response = nodes.send(request(url, expected, wait), wait);
         alive = response.statusCode() < 500;
-        return read(url, expected, response, deadline);
+        return classify(url, expected, response);
       } catch (IOException e) {
-        maybeAccepted |= sent && !(e instanceof ConnectException || e instanceof HttpConnectTimeoutException);
         if (e instanceof HttpTimeoutException) {
-          waitMillis = Math.min(2 * waitMillis, MAX_WAIT_MILLIS);
+          patienceMillis = Math.min(2 * patienceMillis, MAX_PATIENCE_MILLIS);
         }
-        last = url + ": " + e;
-        if (e instanceof HttpTimeoutException && wait < FIRST_WAIT_MILLIS) {
+        if (e instanceof HttpTimeoutException && wait < FIRST_PATIENCE_MILLIS) {
           nodes.forget(url);
           nodes.suspect(url);
         } else {
           nodes.failed(url);
         }
+        sent &= !(e instanceof ConnectException || e instanceof HttpConnectTimeoutException);
+        return new Result(sent ? Kind.UNCONFIRMED : Kind.UNSENT, url + ": " + e);
       } catch (InterruptedException e) {
-        maybeAccepted |= sent;
         nodes.suspect(url);
         Thread.currentThread().interrupt(); // which ends the deadline
+        return new Result(sent ? Kind.UNCONFIRMED : Kind.UNSENT, last);
       } finally {
-        if (passage != null) {
-          passage.report(alive);
+        if (permit != null) {
+          permit.report(alive);
         }
-      }
-      return null;
-    }
-
-    /** Throws the rejection, or returns it in an exception that says that an attempt may have been accepted. */
-    private NoResponseException giveUp(RejectedException rejection) {
-      if (!maybeAccepted) {
-        throw rejection;
-      }
-      return new NoResponseException(rejection);
-    }
-
-    private void skipForeign(URI url, String expected) throws NoResponseException {
-      last = url + " does not belong to cluster " + expected;
-      nodes.skip(url);
-      if (nodes.allForeign(expected)) {
-        if (maybeAccepted) {
-          throw new NoResponseException(last);
-        }
-        throw new RejectedException("WRONG_CLUSTER", last, Map.of());
       }
     }
 
@@ -272,29 +281,19 @@ final class Session {
           : request.header("Content-Type", "application/json").method(method, HttpRequest.BodyPublishers.ofString(body.toString()));
     }
 
-    private @Nullable Json read(URI url, String expected, HttpResponse<byte[]> response, Deadline deadline) throws NoResponseException {
+    private Result classify(URI url, String expected, HttpResponse<byte[]> response) {
       int status = response.statusCode();
-      boolean ours = response.headers().firstValue(Nodes.CLUSTER_HEADER).orElse("").equals(expected);
       Json json = parse(response.body());
-      if (status == 200) {
-        if (ours && wanted.test(json)) {
-          return json;
-        }
-        maybeAccepted = true;
-        last = ours ? "the transaction is " + json.get("state") : url + ": the response is not from the coordinator";
-        if (!ours) {
-          nodes.failed(url);
-        }
-        return null;
+      if (status == 200 && !response.headers().firstValue(Nodes.CLUSTER_HEADER).orElse("").equals(expected)) {
+        nodes.failed(url);
+        return new Result(Kind.UNCONFIRMED, url + ": the response is not from the coordinator");
+      } else if (status == 200) {
+        return wanted.test(json) ? new Result(Kind.SUCCESS, "", json, Json.NULL, 0)
+            : new Result(Kind.UNCONFIRMED, "the transaction is " + json.get("state"));
       }
-
       Json info = json.get("details").elements().stream()
           .filter(d -> d.get("domain").string().equals("assent")).findAny().orElse(Json.NULL);
       String reason = info.get("reason").string();
-      String message = json.get("message").string();
-      last = reason.isEmpty() ? url + ": status " + status + ", not from the coordinator" : reason + ": " + message;
-      boolean harmless = !reason.isEmpty() && (status < 500 || TURNED_AWAY.contains(reason));
-      maybeAccepted |= !harmless;
       if (reason.equals("WRONG_CLUSTER") || status >= 502 && status <= 504 && reason.isEmpty()) {
         nodes.failed(url);
       } else if (status == 504) {
@@ -302,34 +301,34 @@ final class Session {
       } else if (status == 502 || status == 503) {
         nodes.skip(url);
       }
-      if (reason.equals("UNKNOWN_FIELD") && fallbacks.hasNext()) {
-        body = fallbacks.next();
-        fellBack = true;
-        return null;
-      }
-      if (!awaitsUpgrade && reason.equals("UPGRADE_PENDING")) {
-        throw new RejectedException(reason, message, info.get("metadata").strings());
-      }
-      long requestedMillis = requestedDelayMillis(response, json);
-      String service = info.get("metadata").get("service").string();
-      if (overload.applies(reason, service)) {
-        retryAfterMillis = overload.next(deadline, service, info.get("metadata").get("cause").string(), requestedMillis, maybeAccepted)
-            .orElseThrow(() -> giveUp(new RejectedException(reason, message, info.get("metadata").strings())));
-        return null;
-      }
-      // An attempt that the deadline cuts off would turn this rejection into an unknown outcome.
-      boolean awaitsKey = reason.equals("IDEMPOTENCY_KEY_IN_USE") && deadline.millisLeft() > requestedMillis + KEY_MARGIN_MILLIS;
-      if (awaitsKey || status == 408 || status == 425 || status == 429 || reason.equals("STEP_PENDING") || reason.equals("WRONG_CLUSTER")
-          || status >= 500 && !reason.equals("INTERNAL")) {
-        // An election takes less than the second that a node asks for.
-        retryAfterMillis = status >= 500 ? Math.min(requestedMillis, UNREADY_BACKOFF_MILLIS) : requestedMillis;
-        return null;
-      }
-      if (harmless && (!maybeAccepted || method.equals("GET") || FINAL.contains(reason))) {
-        throw new RejectedException(reason, message, info.get("metadata").strings());
-      }
-      throw new NoResponseException(harmless ? last + "; an earlier attempt may have been accepted" : last);
+      String message = reason.isEmpty() ? url + ": status " + status + ", not from the coordinator"
+          : reason + ": " + json.get("message").string();
+      long delay = Math.min(requestedDelayMillis(response, json), status >= 500 ? UNREADY_BACKOFF_MILLIS : Long.MAX_VALUE);
+      return new Result(kindOf(method, status, reason), message, json, info, delay);
     }
+  }
+
+  private enum Kind { SUCCESS, UNSENT, BUSY, UNCONFIRMED, BROKEN, REJECTED, FINAL }
+
+  /** The result of one attempt. {@code info} is the ErrorInfo of a rejection. */
+  private record Result(Kind kind, String message, Json body, Json info, long delayMillis) {
+    Result(Kind kind, String message) {
+      this(kind, message, Json.NULL, Json.NULL, 0);
+    }
+
+    RejectedException rejection() {
+      return new RejectedException(info.get("reason").string(), body.get("message").string(), info.get("metadata").strings());
+    }
+  }
+
+  private static Kind kindOf(String method, int status, String reason) {
+    boolean waits = status == 408 || status == 425 || status == 429
+        || reason.equals("STEP_PENDING") || reason.equals("IDEMPOTENCY_KEY_IN_USE") || reason.equals("WRONG_CLUSTER");
+    boolean temporary = waits || status >= 500 && !reason.equals("INTERNAL");
+    if (reason.isEmpty() || status >= 500 && !UNACCEPTED.contains(reason)) {
+      return temporary ? Kind.UNCONFIRMED : Kind.BROKEN;
+    }
+    return temporary ? Kind.BUSY : FINAL.contains(reason) || method.equals("GET") ? Kind.FINAL : Kind.REJECTED;
   }
 
   /** The body of a 429 is more precise than the header, which has whole seconds. */

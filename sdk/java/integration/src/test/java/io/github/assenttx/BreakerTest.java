@@ -9,12 +9,12 @@ import org.junit.jupiter.api.Test;
 class BreakerTest {
   @Test
   void interruptedAttemptUsesUpNoPatience() {
-    try (Breaker.Passage passage = new Breaker().enter(1)) {
-      passage.admit();
+    try (Breaker.Permit permit = new Breaker().enter(1)) {
+      permit.admit();
       Thread.currentThread().interrupt();
-      passage.report(false);
+      permit.report(false);
       assertTrue(Thread.interrupted());
-      assertEquals(Breaker.OUTAGE.toMillis(), passage.admit());
+      assertEquals(Breaker.OUTAGE.toMillis(), permit.admit());
     }
   }
 }
