@@ -210,7 +210,15 @@ func printPrepared(std *streams, branches []participant.InDoubt) error {
 	}
 	w := table(std.out, "BRANCH", "PREPARED", "DECIDED BY")
 	for _, b := range branches {
-		row(w, fmt.Sprintf("%s/%d", b.Transaction, b.Branch), time.UnixMilli(b.SinceMs).UTC().Format(time.RFC3339), b.DecidedBy)
+		row(w, fmt.Sprintf("%s/%d", b.Transaction, b.Branch), preparedAt(b), b.DecidedBy)
 	}
 	return w.Flush()
+}
+
+// preparedAt returns the time of a branch's prepare. An XA branch has none if it was rolled back during the listing.
+func preparedAt(b participant.InDoubt) string {
+	if b.SinceMs == 0 {
+		return "unknown"
+	}
+	return time.UnixMilli(b.SinceMs).UTC().Format(time.RFC3339)
 }

@@ -156,11 +156,11 @@ func (c *client) send(ctx context.Context, r *discovery.Request) (response *disc
 		}
 		if refused != nil && !refused.retryable() || errors.Is(err, discovery.ErrMixed) ||
 			errors.Is(err, discovery.ErrCutOff) || time.Now().Add(wait).After(until) {
-			return nil, "", explain(nodes, err, maybeAccepted)
+			return nil, "", explain(nodes, r, err, maybeAccepted)
 		}
 		select {
 		case <-ctx.Done():
-			return nil, "", explain(nodes, err, maybeAccepted)
+			return nil, "", explain(nodes, r, err, maybeAccepted)
 		case <-time.After(wait):
 		}
 	}
@@ -187,28 +187,21 @@ func sendOnce(ctx context.Context, nodes *discovery.Nodes, r *discovery.Request)
 }
 
 // explain adds an exit code and advice to an error. maybeAccepted is true if any attempt may have been accepted.
-func explain(nodes *discovery.Nodes, err error, maybeAccepted bool) error {
+func explain(nodes *discovery.Nodes, r *discovery.Request, err error, maybeAccepted bool) error {
 	var (
 		refused *rejection
 		nobody  *unreachableError
 	)
+	maybeChanged := maybeAccepted && r.Method != http.MethodGet
 	switch {
-	case errors.Is(err, discovery.ErrMixed):
+	case errors.Is(err, discovery.ErrMixed) && !maybeChanged:
 		return &exitError{exitUsage, err}
-	case errors.Is(err, discovery.ErrCutOff):
+	case errors.Is(err, discovery.ErrMixed), errors.Is(err, discovery.ErrCutOff):
 		return &exitError{exitUnknown, err}
 	case errors.As(err, new(*tls.CertificateVerificationError)):
 		return &exitError{exitUnknown, fmt.Errorf("the certificate of %s is not trusted: %w", nodes, err)}
-	case errors.As(err, &refused) && refused.concernsCaller():
-		if maybeAccepted {
-			return &exitError{exitUnknown, fmt.Errorf("%w\n  an earlier attempt of the request got no response", err)}
-		}
-		return &exitError{exitRefused, err}
-	case refused != nil:
-		if refused.retryable() || refused.Reason == string(reason.OutcomeUnknown) {
-			return &exitError{exitUnknown, err}
-		}
-		return &exitError{exitRefused, err}
+	case errors.As(err, &refused):
+		return explainRejection(refused, maybeChanged || maybeAccepted && refused.concernsCaller())
 	case errors.As(err, &nobody):
 		return &exitError{exitUnknown, fmt.Errorf("no response from %s: %w\n  is the coordinator running? if it has stopped, "+
 			"restart it with the same flags, above all --data and --config\n"+
@@ -217,20 +210,35 @@ func explain(nodes *discovery.Nodes, err error, maybeAccepted bool) error {
 	return err
 }
 
-// show prints a response: unchanged for --output json, and otherwise formatted by text.
+// explainRejection reports a request as rejected only if none of its attempts can have had an effect. Another node, or the
+// same one after a restart, may reject what an earlier attempt has already done.
+func explainRejection(refused *rejection, maybeAccepted bool) error {
+	switch {
+	case refused.retryable() && !refused.concernsCaller(), refused.Reason == string(reason.OutcomeUnknown):
+		return &exitError{exitUnknown, refused}
+	case !maybeAccepted, refused.Final():
+		return &exitError{exitRefused, refused}
+	case refused.Untaken():
+		return &exitError{exitUnknown, fmt.Errorf("%w\n  an earlier attempt of the request got no response", refused)}
+	}
+	return &exitError{exitUnknown, refused}
+}
+
+// show prints a response: unchanged for --output json, and otherwise formatted by text. If it cannot, the user has no
+// response, although the request has succeeded.
 func show[T any](f *clientFlags, out io.Writer, response []byte, text func(io.Writer, *T)) error {
-	if f.Output == "json" {
-		_, err := out.Write(append(bytes.TrimRight(response, "\n"), '\n'))
-		return err
-	}
-	v, err := read[T](response)
-	if err != nil {
-		return err
-	}
 	var buf bytes.Buffer
-	text(&buf, v)
-	_, err = out.Write(buf.Bytes())
-	return err
+	if f.Output == "json" {
+		buf.Write(append(bytes.TrimRight(response, "\n"), '\n'))
+	} else if v, err := read[T](response); err != nil {
+		return err
+	} else {
+		text(&buf, v)
+	}
+	if _, err := buf.WriteTo(out); err != nil {
+		return &exitError{exitUnknown, fmt.Errorf("cannot print the response: %w", err)}
+	}
+	return nil
 }
 
 // read decodes a response. It ignores unknown fields, because the server may be newer.

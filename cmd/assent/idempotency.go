@@ -42,6 +42,9 @@ func adviseRetry(err error, id string, hasKey, generatedID bool) error {
 	if exit, ok := errors.AsType[*exitError](err); !ok || exit.code != exitUnknown {
 		return err
 	}
+	if r, ok := errors.AsType[*rejection](err); ok && r.Untaken() && !r.retryable() && !r.concernsCaller() { // a retry would fail too
+		return adviseLookup(err, id)
+	}
 	if hasKey {
 		return &exitError{exitUnknown, fmt.Errorf(
 			"%w\n  transaction %s may or may not have been accepted; run the same command again: its idempotency key makes that safe", err, id)}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"time"
 
 	"github.com/assent-tx/assent/discovery"
 	"github.com/assent-tx/assent/internal/agent"
@@ -191,8 +190,7 @@ func printInDoubt(std *streams, branches []participant.InDoubt, outcomes map[str
 		if outcomes[d.Transaction] == "" {
 			undecided++
 		}
-		row(w, d.Transaction, strconv.FormatUint(uint64(d.Branch), 10), time.UnixMilli(d.SinceMs).UTC().Format(time.RFC3339),
-			string(outcomes[d.Transaction]), d.DecidedBy)
+		row(w, d.Transaction, strconv.FormatUint(uint64(d.Branch), 10), preparedAt(d), string(outcomes[d.Transaction]), d.DecidedBy)
 	}
 	_ = w.Flush() // a failure to print must not stop the command
 	return undecided

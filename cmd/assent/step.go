@@ -92,7 +92,7 @@ func (c *txnBeginCmd) Run(ctx context.Context, std *streams) error {
 		return adviseRetry(err, c.ID, b.IdempotencyKey != nil, generatedID)
 	}
 	if err := show(&c.clientFlags, std.out, response, func(out io.Writer, t *rest.Transaction) { fmt.Fprintln(out, t.ID) }); err != nil {
-		return err
+		return adviseLookup(err, t.ID)
 	}
 	if b.IdempotencyKey != nil && (t.State == wire.TxnCommitting || t.State == wire.TxnCommitted) {
 		return &exitError{exitReplayed, fmt.Errorf("nothing is left to do: transaction %s has committed with this idempotency key", t.ID)}
@@ -185,12 +185,12 @@ type txnCommitCmd struct {
 func (c *txnCommitCmd) Run(ctx context.Context, std *streams) error {
 	response, err := c.client().do(ctx, http.MethodPost, transactionPath(c.ID)+"/commit", rest.CommitBody{Wait: c.WaitFor})
 	if err != nil {
-		return err
+		return adviseLookup(unknownIfExpired(err, true), c.ID)
 	}
 	return showStep(&c.clientFlags, std.out, response, func(t *rest.Transaction) *rest.Transaction { return t }, transactionText)
 }
 
-// showStep prints a response, and returns an error with exitFailed if the transaction has aborted.
+// showStep prints a response, and returns an error if the transaction has aborted.
 func showStep[T any](
 	f *clientFlags, out io.Writer, response []byte, transaction func(*T) *rest.Transaction, text func(io.Writer, *T),
 ) error {
@@ -198,11 +198,9 @@ func showStep[T any](
 	if err != nil {
 		return err
 	}
-	if err := show(f, out, response, text); err != nil {
-		return err
+	err = show(f, out, response, text)
+	if t := transaction(v); t != nil {
+		return outcomeError(t, err)
 	}
-	if t := transaction(v); t != nil && t.Abort != nil {
-		return &exitError{exitFailed, errors.New("the transaction aborted: " + abortText(t.Abort))}
-	}
-	return nil
+	return err
 }

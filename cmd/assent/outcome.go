@@ -1,0 +1,49 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/assent-tx/assent/internal/node/server/rest"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// This file chooses the exit code of a command that runs a transaction. After exitFailed or exitRefused a script submits the
+// work again, so work that may have committed must never get those.
+
+// outcomeError returns the error for an abort, or else for printErr, the failure to print the transaction.
+func outcomeError(t *rest.Transaction, printErr error) error {
+	if t.Abort == nil && t.State != wire.TxnAborting && t.State != wire.TxnAborted {
+		if printErr == nil {
+			return nil
+		}
+		return &exitError{exitUnknown, fmt.Errorf("transaction %s is %s: %w", quoteIfNeeded(t.ID), quoteIfNeeded(string(t.State)), printErr)}
+	}
+	text := "the transaction aborted"
+	if t.Abort != nil {
+		text += ": " + abortText(t.Abort)
+	}
+	if t.Hazard || t.Restored || hazardousBranch(t) {
+		text += "\n  some of its work may be in effect, because of a hazard or a restore"
+		return adviseLookup(&exitError{exitUnknown, errors.New(text)}, t.ID)
+	}
+	return &exitError{exitFailed, errors.New(text)}
+}
+
+// unknownIfExpired corrects the exit code of ID_EXPIRED. If the ID may have been used before, its transaction may have
+// committed, and been forgotten since.
+func unknownIfExpired(err error, maybeUsed bool) error {
+	if r, ok := errors.AsType[*rejection](err); ok && maybeUsed && r.Reason == string(reason.IDExpired) {
+		return &exitError{exitUnknown, err}
+	}
+	return err
+}
+
+// adviseLookup says how to find out an unknown outcome. It returns any other error unchanged.
+func adviseLookup(err error, id string) error {
+	if exit, ok := errors.AsType[*exitError](err); !ok || exit.code != exitUnknown {
+		return err
+	}
+	return &exitError{exitUnknown, fmt.Errorf("%w\n  before you repeat the work, check its outcome: assent txn get %s", err, shellWord(id))}
+}
