@@ -121,8 +121,13 @@ func TestMistakesInARegistrationAreExplained(t *testing.T) {
 
 		`{"http":{"abort":"http://h/a"}}`: "valid here: prepare, commit, rollback, status",
 
-		`{"actions":{"a":{"do":"http://h/d","undo":"http://h/u","done_bodies":[{"code":0}]}}}`: "but no undone_bodies",
-		`{"actions":{"a":{"do":"http://h/d"}},"require_outcome":true}`:                         "require_outcome does not apply to actions",
+		`{"actions":{"a":{"do":"http://h/d","undo":"http://h/u","done_bodies":[{"code":0}]}}}`:     "but no undone_bodies",
+		`{"actions":{"a":{"do":"http://h/d","refused_bodies":[{"code":51}]}}}`:                     "has refused_bodies but no done_bodies",
+		`{"actions":{"a":{"do":"http://h/d","refused_bodies":[{"a":1}],"done_bodies":[{"a":0}]}}}`: "",
+		`{"actions":{"a":{"do":"http://h/d","undo":"http://h/u","done":[201,409]}}}`:               "counts status 409 as done",
+		`{"actions":{"a":{"do":"http://h/d","undo":"http://h/u","done":[202,303]}}}`:               "",
+		`{"actions":{"a":{"do":"http://h/d","done":[201,409]}}}`:                                   "",
+		`{"actions":{"a":{"do":"http://h/d"}},"require_outcome":true}`:                             "require_outcome does not apply to actions",
 	} {
 		got := send(t, s, "PUT", "/v1/services/a", body).Body.String()
 		if !strings.Contains(got, want) || want == "" && strings.Contains(got, "warnings") {

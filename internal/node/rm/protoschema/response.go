@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/dynamicpb"
 )
@@ -22,7 +23,8 @@ type Response struct {
 	NoError bool
 }
 
-// DoResponse decodes the response of the do. With an error there is no Result, but there may still be a Body.
+// DoResponse decodes the response of the do. With an error there is no Result. There is still a Body, unless the error
+// affects a field that the rules for bodies read.
 func (s *Schema) DoResponse(encoded []byte) (Response, error) {
 	return decode(encoded, s.do.Output(), s.doBodies, s.references())
 }
@@ -32,8 +34,46 @@ func (s *Schema) UndoResponse(encoded []byte) (Response, error) {
 	return decode(encoded, s.undo.Output(), s.undoBodies, nil)
 }
 
-// decode omits the values that have no JSON form. It fails if one of the descriptions or references uses such a value.
+// decode falls back to the fields that the rules for bodies read, so that an unusable response can still report a failure.
 func decode(encoded []byte, d protoreflect.MessageDescriptor, descriptions []string, references []reference) (Response, error) {
+	r, err := decodeAll(encoded, d, descriptions, references)
+	if r.Body == nil {
+		r, _ = decodeAll(inspectedFields(encoded, d, descriptions), d, descriptions, nil) // the first error says more
+		r.Result = nil
+	}
+	return r, err
+}
+
+// inspectedFields removes the top-level fields that no rule for bodies reads. It keeps whatever it cannot parse.
+func inspectedFields(encoded []byte, d protoreflect.MessageDescriptor, descriptions []string) (kept []byte) {
+	if d.FullName() == "google.protobuf.Struct" || d.FullName() == "google.protobuf.Value" { // their members are not fields
+		return encoded
+	}
+	inspected := map[string]json.RawMessage{"ok": nil, "success": nil, "error": nil}
+	for _, description := range descriptions {
+		_ = json.Unmarshal([]byte(description), &inspected) // the registration has checked it
+	}
+	var numbers []protowire.Number
+	for i := range d.Fields().Len() {
+		if _, ok := inspected[d.Fields().Get(i).TextName()]; ok {
+			numbers = append(numbers, d.Fields().Get(i).Number())
+		}
+	}
+	for len(numbers) > 0 && len(encoded) > 0 {
+		number, _, size := protowire.ConsumeField(encoded)
+		if size < 0 {
+			return append(kept, encoded...)
+		}
+		if slices.Contains(numbers, number) {
+			kept = append(kept, encoded[:size]...)
+		}
+		encoded = encoded[size:]
+	}
+	return kept
+}
+
+// decodeAll omits the values that have no JSON form. It fails if one of the descriptions or references uses such a value.
+func decodeAll(encoded []byte, d protoreflect.MessageDescriptor, descriptions []string, references []reference) (Response, error) {
 	if err := checkSize("the response", encoded); err != nil {
 		return Response{}, err
 	}

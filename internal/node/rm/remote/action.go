@@ -109,6 +109,8 @@ func (a *actionReading) read(p rm.Phase) rm.Result {
 		return a.refused(shown)
 	}
 	switch {
+	case success && p != rm.Undo && a.resemblesRefusal():
+		return indefinite(a.statusText()+", but the body is damaged JSON that begins like a refusal", shown)
 	case p == rm.Validate && successful(a.status): // only a refusal matters, so the body is ignored
 		return rm.Result{Kind: rm.Executed, Results: [][]byte{nil}}
 	case success && p != rm.Validate:
@@ -158,6 +160,14 @@ func (a *actionReading) refuses() bool {
 	return (a.status == http.StatusConflict || a.status == http.StatusUnprocessableEntity) && saysRefused(a.body)
 }
 
+// resemblesRefusal reports whether the body is damaged, and its intact start is a refusal. That is too little to prove a
+// refusal, and too much for a success.
+func (a *actionReading) resemblesRefusal() bool {
+	start := *a
+	start.body = intactStart(a.body)
+	return start.body != nil && start.refuses()
+}
+
 func (a *actionReading) matches(descriptions []string) bool {
 	return wire.BodyMatches(withoutMark(a.body), descriptions)
 }
@@ -174,7 +184,7 @@ func (a *actionReading) contradiction() (what string) {
 	case !successful(a.status): // a listed status such as 409 "already refunded" comes with an error by design
 		return ""
 	}
-	members(a.body, func(name, value []byte) error {
+	inspect := func(name, value []byte) error {
 		switch string(name) {
 		case "ok", "success":
 			if string(value) == "false" {
@@ -186,7 +196,10 @@ func (a *actionReading) contradiction() (what string) {
 			}
 		}
 		return nil
-	})
+	}
+	if !members(a.body, inspect) {
+		members(intactStart(a.body), inspect)
+	}
 	return what
 }
 

@@ -101,6 +101,10 @@ func readMessage(response []byte, p rm.Phase, action *rm.Action, schema *protosc
 	m, err := decode(response)
 	read := actionReading{Action: *action, hidden: hidden, status: http.StatusOK, body: m.Body, noError: m.NoError, unusable: err}
 	read.Done, read.Undone, read.Refused = nil, nil, nil // these list gRPC's codes, and not HTTP's statuses
+	hasRules := !action.AnyBody || p == rm.Do && len(action.RefusedBodies) > 0
+	if err != nil && m.Body == nil && hasRules {
+		return indefinite(read.statusText()+", but it may report a failure: "+hidden.hideIn(err.Error()), nil)
+	}
 	r := read.read(p)
 	if r.Kind == rm.Executed && !bytes.Equal(m.Result, m.Body) {
 		read.body = m.Result

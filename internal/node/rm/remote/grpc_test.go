@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/assent-tx/assent/internal/node/rm"
@@ -162,6 +163,39 @@ func TestGRPCResponsesFollowTheRulesForBodies(t *testing.T) {
 		r := p.send(payment(rm.Do))
 		if r.Kind != c.kind || !strings.Contains(r.Reason, c.reason) || r.Unusable != (c.kind == rm.Executed) || r.Cause == failure.RateLimited || r.Undelivered {
 			t.Errorf("%.50s: %+v", c.response, r)
+		}
+	}
+}
+
+func TestUnusableGRPCResponseCanStillReportAFailure(t *testing.T) {
+	const success, declined, badText, cutOff = "\x10\x01", "\x18\x02", "\x0a\x01\xff", "\x0a\x05x"
+	large := string(protowire.AppendString([]byte{0x0a}, strings.Repeat("x", 1<<20)))
+	a := grpctest.Charge("grpc://payment.invalid")
+	a.RefusedBodies = []string{`{"state":"DECLINED"}`}
+	schema, err := protoschema.Accept(&a)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		name, response string
+		anyBody        bool
+		do, undo       rm.Kind
+	}{
+		{"large success", large + success, false, rm.Executed, rm.Done},
+		{"large failure", large, false, rm.Indefinite, rm.Indefinite},
+		{"large refusal", large + success + declined, false, rm.Refused, rm.Done},
+		{"success with invalid text", badText + success, false, rm.Executed, rm.Done},
+		{"failure with invalid text", badText, false, rm.Indefinite, rm.Indefinite},
+		{"refusal with invalid text", declined + badText, false, rm.Refused, rm.Indefinite},
+		{"malformed", success + cutOff, false, rm.Indefinite, rm.Indefinite},
+		{"malformed with any_body", success + cutOff, true, rm.Indefinite, rm.Done}, // only the do has a description
+	} {
+		action := &rm.Action{
+			RefusedBodies: a.RefusedBodies, AnyBody: c.anyBody, Schema: func() (*protoschema.Schema, error) { return schema, nil },
+		}
+		do, undo := readMessage([]byte(c.response), rm.Do, action, schema, nil), readMessage([]byte(c.response), rm.Undo, action, schema, nil)
+		if do.Kind != c.do || undo.Kind != c.undo || do.Unusable != (c.do == rm.Executed) {
+			t.Errorf("%s: the do is %.200s, and the undo is %.200s", c.name, told(do), told(undo))
 		}
 	}
 }

@@ -1,0 +1,81 @@
+package remote
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+
+	"github.com/assent-tx/assent/internal/node/rm"
+)
+
+// damagedForms returns an object's text with each of the defects that real servers produce.
+func damagedForms(object string) map[string]string {
+	open := strings.TrimSuffix(object, "}")
+	return map[string]string{
+		"notice":        "[03-Jan] Deprecated: pay.php, line 3\n#0 {main}\n" + object,
+		"trailing text": object + "\n<!-- 0.2 s -->",
+		"NaN":           open + `,"score":NaN}`,
+		"nested NaN":    open + `,"risk":{"scores":[1,NaN]}}`,
+		"raw newline":   open + ",\"msg\":\"a\nb\"}",
+		"duplicate":     open + `,"id":1,"id":1}`,
+		"cut off":       open + `,"msg":`,
+		"large":         open + `,"log":"` + strings.Repeat("x", rm.MaxResponseBytes) + `"}`,
+	}
+}
+
+func TestDamagedBodyThatBeginsLikeAFailureIsNoSuccess(t *testing.T) {
+	described := rm.Action{RefusedBodies: []string{`{"code":51}`, `{"data":{"declined":true}}`}}
+	for _, c := range []struct {
+		action   rm.Action
+		object   string
+		do, undo rm.Kind
+	}{
+		{described, `{"code":51}`, rm.Indefinite, rm.Done}, // refused_bodies does not apply to an undo
+		{described, `{"data":{"declined":true}}`, rm.Indefinite, rm.Done},
+		{described, `{"code":0}`, rm.Executed, rm.Done},
+		{rm.Action{}, `{"ok":false}`, rm.Indefinite, rm.Indefinite},
+		{rm.Action{}, `{"error":{"code":7}}`, rm.Indefinite, rm.Indefinite},
+		{rm.Action{}, `{"ok":true,"error":null}`, rm.Executed, rm.Done},
+		{rm.Action{}, `{"data":{"ok":false}}`, rm.Executed, rm.Done},
+		{rm.Action{AnyBody: true}, `{"ok":false}`, rm.Executed, rm.Done},
+	} {
+		for form, body := range damagedForms(c.object) {
+			if do, undo := readAction(c.action, 200, []byte(body)); do.Kind != c.do || undo.Kind != c.undo {
+				t.Errorf("%s with the defect %q: the do is %.200s, and the undo is %.200s", c.object, form, told(do), told(undo))
+			}
+		}
+	}
+	for body, want := range map[string]rm.Kind{`{"code":51,"score":NaN}`: rm.Indefinite, `{"code":0,"score":NaN}`: rm.Executed} {
+		validation := actionReading{Action: described, status: 200, body: []byte(body)}
+		if r := validation.read(rm.Validate); r.Kind != want {
+			t.Errorf("the validation with %s is %s", body, told(r))
+		}
+	}
+}
+
+func TestIntactStartEndsAtTheDamage(t *testing.T) {
+	for body, want := range map[string]string{
+		`{"data":{"declined":true,"score":NaN}}`: `{"data":{"declined":true}}`,
+		`{"a":[{"b":1},x`:                        `{"a":[{"b":1}]}`,
+		`{"code":0}{"code":51}`:                  `{"code":0}`,
+		`{"a`:                                    `{}`,
+		`{"code":51}`:                            "",
+		`[1,{"ok":false}]`:                       "",
+		`[{"ok":false},NaN]`:                     "",
+		"OK":                                     "",
+		"":                                       "",
+	} {
+		if got := intactStart([]byte(body)); string(got) != want {
+			t.Errorf("%s: got %s, want %s", body, got, want)
+		}
+	}
+}
+
+func FuzzIntactStart(f *testing.F) {
+	f.Add([]byte(`Notice {"a":[1,{"b":"c","d":NaN`))
+	f.Fuzz(func(t *testing.T, body []byte) {
+		if start := intactStart(body); start != nil && (!json.Valid(start) || start[0] != '{') {
+			t.Fatalf("%q gives %q, which is no JSON object", body, start)
+		}
+	})
+}
