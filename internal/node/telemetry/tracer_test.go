@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"path"
 	"strings"
 	"testing"
 
@@ -31,12 +32,15 @@ func TestDisablingOrInvalidSettingsYieldNoTracer(t *testing.T) {
 	}
 }
 
-func TestVoteHasASpan(t *testing.T) {
+func TestCallsOfAnAgentHaveSpans(t *testing.T) {
 	c := newCollector(t)
-	r := httptest.NewRequest(http.MethodPost, "/bank/vote", nil)
-	r.Header.Set("Traceparent", sampled)
-	newTracer(t, io.Discard).Handler("bank", http.NotFoundHandler()).ServeHTTP(httptest.NewRecorder(), r)
-	c.span(clientSpan, "agent vote", "bank")
+	agent := newTracer(t, io.Discard).Handler("bank", http.NotFoundHandler())
+	for _, route := range []string{"vote", "actions/publish/do", "actions/publish/undo", "actions/publish/validate"} {
+		r := httptest.NewRequest(http.MethodPost, "/bank/"+route, nil)
+		r.Header.Set("Traceparent", sampled)
+		agent.ServeHTTP(httptest.NewRecorder(), r)
+		c.span(clientSpan, "agent "+path.Base(route), "bank")
+	}
 }
 
 func TestSamplingFollowsTheConfiguredSampler(t *testing.T) {

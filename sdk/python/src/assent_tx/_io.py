@@ -5,6 +5,7 @@ to their end in the caller's thread, without an event loop.
 """
 
 import asyncio
+import contextvars
 import math
 import os
 import ssl
@@ -151,13 +152,14 @@ class _Ticker:
 
     def __init__(self) -> None:
         self._changed = threading.Condition()
-        self._jobs: dict[Job, tuple[float, float]] = {}  # when each is due, and its interval
+        self._jobs: dict[Job, tuple[float, float, contextvars.Context]] = {}  # when each is due, and its interval
         self._wakes_at = math.inf  # infinite if there is no thread
 
     def add(self, seconds: float, job: Job) -> Callable[[], None]:
         due = time.monotonic() + seconds
         with self._changed:
-            self._jobs[job] = due, seconds
+            # The thread may have inherited another transaction's trace, so each job keeps its caller's context.
+            self._jobs[job] = due, seconds, contextvars.copy_context()
             if self._wakes_at == math.inf:
                 threading.Thread(target=self._run, name="assent-heartbeats", daemon=True).start()
             if due < self._wakes_at:
@@ -175,11 +177,11 @@ class _Ticker:
             try:
                 while self._jobs:
                     now = time.monotonic()
-                    for job, (due, interval) in self._jobs.items():
+                    for job, (due, interval, context) in self._jobs.items():
                         if due <= now:  # in its own thread, so that a silent node delays no other job
-                            self._jobs[job] = now + interval, interval
-                            threading.Thread(target=block, args=(job(),), daemon=True).start()
-                    self._wakes_at = min(due for due, _ in self._jobs.values())
+                            self._jobs[job] = now + interval, interval, context
+                            threading.Thread(target=context.copy().run, args=(block, job()), daemon=True).start()
+                    self._wakes_at = min(due for due, _, _ in self._jobs.values())
                     self._changed.wait(self._wakes_at - now)
             finally:
                 self._wakes_at = math.inf
