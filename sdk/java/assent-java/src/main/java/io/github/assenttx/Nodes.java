@@ -13,6 +13,7 @@ import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
 
@@ -148,7 +149,8 @@ final class Nodes {
     if (ids.isEmpty()) {
       throw new IOException("no endpoint is reachable: " + failures);
     }
-    urls.stream().filter(found::containsKey).findFirst().ifPresent(url -> current.set(urls.indexOf(url)));
+    List<URI> reachable = List.copyOf(found.keySet());
+    current.set(urls.indexOf(reachable.get(ThreadLocalRandom.current().nextInt(reachable.size())))); // spreads the clients over the nodes
     return ids.iterator().next();
   }
 

@@ -86,6 +86,15 @@ class LoadTest {
     Await.equal("committed", () -> submitBriefly("bank"));
   }
 
+  @Test
+  void clientsSpreadOverTheNodes() {
+    for (int i = 0; i < 40 && (first.ids.isEmpty() || second.ids.isEmpty()); i++) { // all choose alike once in 2^39 runs
+      Assent.builder().endpoints(Web.url(first.server), Web.url(second.server)).build().submit(Operation.of("bank", 1));
+    }
+    assertFalse(first.ids.isEmpty());
+    assertFalse(second.ids.isEmpty());
+  }
+
   private long received() {
     return Stream.concat(first.ids.stream(), second.ids.stream()).distinct().count();
   }
