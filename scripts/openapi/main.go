@@ -1,6 +1,7 @@
 // Command openapi adjusts the document that protoc-gen-openapiv3 generates from the proto file to match
 // the REST API. The API differs from the canonical JSON mapping in three ways: payloads and results are
 // arbitrary JSON, enum values are lower case without their prefix, and small 64-bit counters are numbers.
+// It also adds what client generators need: which lists may be null, the bearer token and the default address.
 //
 //	openapi generated.json published.json
 package main
@@ -10,6 +11,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 )
 
@@ -29,11 +31,22 @@ func main() {
 	if anyJSON == 0 || enums == 0 {
 		fail(fmt.Errorf("found %d byte fields and %d enums to rewrite in %s: has the generator changed?", anyJSON, enums, os.Args[1]))
 	}
-	for schema, field := range map[string]string{"assent.v1.Cluster": "incarnation", "assent.v1.ShardPlacement": "term"} {
-		if err := number(doc, schema, field); err != nil {
+	for _, change := range typeChanges {
+		if err := change.apply(doc); err != nil {
 			fail(err)
 		}
 	}
+	components, err := object(doc, "components")
+	if err != nil {
+		fail(err)
+	}
+	components["securitySchemes"] = map[string]any{"bearer": map[string]any{
+		"type":        "http",
+		"scheme":      "bearer",
+		"description": "An API token or a JWT. Required if the cluster has identities, unless the client has a certificate.",
+	}}
+	doc["security"] = []map[string][]string{{"bearer": {}}, {}} // the empty requirement makes the token optional
+	doc["servers"] = []map[string]string{{"url": "http://127.0.0.1:7070", "description": "The default address of a node."}}
 	doc["info"] = map[string]any{
 		"title":       "Assent",
 		"version":     "v1",
@@ -52,18 +65,60 @@ func main() {
 	}
 }
 
-// number declares a 64-bit field as an integer. The canonical mapping would make it a string.
-func number(doc map[string]any, schema, field string) error {
-	at := doc
-	for _, name := range []string{"components", "schemas", schema, "properties", field} {
-		next, ok := at[name].(map[string]any)
-		if !ok {
-			return fmt.Errorf("no %s of %s in the document", field, schema)
-		}
-		at = next
+// typeChange replaces the type of one field.
+type typeChange struct {
+	schema []string // the path from the document's root to the schema that has the field
+	field  string
+	from   string
+	to     any
+}
+
+var nullableArray = []string{"array", "null"}
+
+var typeChanges = []typeChange{
+	// The canonical mapping makes every 64-bit number a string.
+	{namedSchema("Cluster"), "incarnation", "string", "integer"},
+	{namedSchema("ShardPlacement"), "term", "string", "integer"},
+
+	// In these fields, an empty list differs from an absent one: "after":[] runs a saga's step without waiting for the
+	// previous step. Generated Java clients send an empty list for an unset field, unless the field may be null.
+	{namedSchema("Operation"), "after", "array", nullableArray},
+	{namedSchema("StepOperation"), "after", "array", nullableArray},
+	{requestSchema("put", "/v1/services/{name}"), "capabilities", "array", nullableArray},
+}
+
+func namedSchema(message string) []string {
+	return []string{"components", "schemas", "assent.v1." + message}
+}
+
+func requestSchema(method, route string) []string {
+	return []string{"paths", route, method, "requestBody", "content", "application/json", "schema"}
+}
+
+// apply fails if the field is missing or has an unexpected type, so that a new generator cannot silently undo the change.
+func (c typeChange) apply(doc map[string]any) error {
+	path := slices.Concat(c.schema, []string{"properties", c.field})
+	field, err := object(doc, path...)
+	if err != nil {
+		return err
 	}
-	at["type"] = "integer"
+	if field["type"] != c.from {
+		return fmt.Errorf("%q has the type %v, want %s", path, field["type"], c.from)
+	}
+	field["type"] = c.to
 	return nil
+}
+
+// object returns the JSON object at a path of member names.
+func object(doc map[string]any, path ...string) (map[string]any, error) {
+	for i, name := range path {
+		next, ok := doc[name].(map[string]any)
+		if !ok {
+			return nil, fmt.Errorf("the document has no object at %q", path[:i+1])
+		}
+		doc = next
+	}
+	return doc, nil
 }
 
 // rewrite converts bytes fields to arbitrary JSON and enums to their REST names, recursively. It returns
