@@ -5,6 +5,7 @@
 // `make test-sdks`, which bypasses Go's test cache: the cache does not know which files the scripts read.
 // If ASSENT_BIN is set, they use that binary instead of building one.
 //
+// TestGeneratedClient, with the tag "deep", tests the clients that users generate from api/openapi.json instead.
 // The tests on MySQL have the tag "servers"; `make test-servers PARTS=mysql-8.4` runs them.
 // Without a tag, only the audit itself is tested.
 package sdks
