@@ -19,7 +19,7 @@ func damagedForms(object string) map[string]string {
 		"raw newline":   open + ",\"msg\":\"a\nb\"}",
 		"duplicate":     open + `,"id":1,"id":1}`,
 		"cut off":       open + `,"msg":`,
-		"large":         open + `,"log":"` + strings.Repeat("x", rm.MaxResponseBytes) + `"}`,
+		"large":         open + `,"log":"` + strings.Repeat("x", rm.MaxResponseBytes), // the transport reads no further
 	}
 }
 

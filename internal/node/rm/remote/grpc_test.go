@@ -168,7 +168,7 @@ func TestGRPCResponsesFollowTheRulesForBodies(t *testing.T) {
 }
 
 func TestUnusableGRPCResponseCanStillReportAFailure(t *testing.T) {
-	const success, declined, badText, cutOff = "\x10\x01", "\x18\x02", "\x0a\x01\xff", "\x0a\x05x"
+	const success, declined, badText, cutOff = "\x10\x01", "\x18\x01", "\x0a\x01\xff", "\x0a\x05x"
 	large := string(protowire.AppendString([]byte{0x0a}, strings.Repeat("x", 1<<20)))
 	a := grpctest.Charge("grpc://payment.invalid")
 	a.RefusedBodies = []string{`{"state":"DECLINED"}`}
