@@ -13,6 +13,7 @@ import (
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/node/history"
+	"github.com/assent-tx/assent/internal/test/support/bubble"
 )
 
 func rejectionReason(err error) string {
@@ -138,4 +139,25 @@ func TestRejectedRetryWithKeyIsUnknown(t *testing.T) {
 	if !errors.As(err, new(*assent.UnknownOutcomeError)) || rejectionReason(err) != "" || !strings.Contains(err.Error(), "same idempotency key") {
 		t.Errorf("error = %v, want an unknown outcome that advises a repeat", err)
 	}
+}
+
+// A lookup has no effect, so an attempt without a response casts no doubt on a later rejection.
+func TestOutcomeReportsAKeyInUseAfterALostResponse(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var attempts atomic.Int32
+		c := answeredBy(t, func(w http.ResponseWriter, _ *http.Request) bool {
+			if attempts.Add(1) == 1 {
+				w.WriteHeader(http.StatusGatewayTimeout)
+			} else {
+				w.WriteHeader(http.StatusConflict)
+				fmt.Fprint(w, `{"details":[{"reason":"IDEMPOTENCY_KEY_IN_USE"}]}`)
+			}
+			return true
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if _, err := c.Outcome(ctx, "order/1"); rejectionReason(err) != assent.ReasonIdempotencyKeyInUse {
+			t.Errorf("got %v, want the rejection", err)
+		}
+	})
 }

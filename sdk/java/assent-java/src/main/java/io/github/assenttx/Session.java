@@ -31,6 +31,7 @@ final class Session {
   private static final long UNREADY_BACKOFF_MILLIS = 250; // an election takes less than the second that a node asks for
   /** The least time that another wait for an idempotency key needs. */
   private static final long KEY_MARGIN_MILLIS = 1000;
+  private static final String KEY_IN_USE = "IDEMPOTENCY_KEY_IN_USE";
   private static final String EARLIER_ATTEMPT = "; an earlier attempt may have been accepted";
   private static final Duration DETACHED_TIMEOUT = Duration.ofSeconds(10);
   private static final long DETACHED_WAIT_MILLIS = 250;
@@ -197,11 +198,11 @@ final class Session {
     /** Returns the delay before the retry of a busy attempt, or gives up. */
     private long pace(Result result, Deadline deadline) throws NoResponseException {
       RejectedException rejection = result.rejection();
-      if (!awaitsUpgrade && rejection.reason().equals("UPGRADE_PENDING")) {
-        throw rejection;
-      }
       // An attempt that the deadline cuts off would turn this rejection into an unknown outcome.
-      if (rejection.reason().equals("IDEMPOTENCY_KEY_IN_USE") && deadline.millisLeft() <= result.delayMillis() + KEY_MARGIN_MILLIS) {
+      boolean late = rejection.reason().equals(KEY_IN_USE) && deadline.millisLeft() <= result.delayMillis() + KEY_MARGIN_MILLIS;
+      if (late && method.equals("GET") || !awaitsUpgrade && rejection.reason().equals("UPGRADE_PENDING")) {
+        throw rejection;
+      } else if (late) {
         throw giveUp(rejection, new NoResponseException(last + EARLIER_ATTEMPT));
       }
       return overload.next(deadline, rejection, result.delayMillis(), maybeAccepted)
@@ -323,7 +324,7 @@ final class Session {
 
   private static Kind kindOf(String method, int status, String reason) {
     boolean waits = status == 408 || status == 425 || status == 429
-        || reason.equals("STEP_PENDING") || reason.equals("IDEMPOTENCY_KEY_IN_USE") || reason.equals("WRONG_CLUSTER");
+        || reason.equals("STEP_PENDING") || reason.equals(KEY_IN_USE) || reason.equals("WRONG_CLUSTER");
     boolean temporary = waits || status >= 500 && !reason.equals("INTERNAL");
     if (reason.isEmpty() || status >= 500 && !UNACCEPTED.contains(reason)) {
       return temporary ? Kind.UNCONFIRMED : Kind.BROKEN;

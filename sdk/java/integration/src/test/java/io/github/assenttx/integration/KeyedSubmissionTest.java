@@ -9,11 +9,14 @@ import io.github.assenttx.Assent;
 import io.github.assenttx.Json;
 import io.github.assenttx.Operation;
 import io.github.assenttx.OutcomeUnknownException;
+import io.github.assenttx.RejectedException;
 import io.github.assenttx.TxOptions;
 import java.math.BigDecimal;
+import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.TreeMap;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
 import org.junit.jupiter.api.Test;
 
@@ -40,5 +43,26 @@ class KeyedSubmissionTest {
     }
     assertTrue(body.get().contains("{\"lines\":[{\"a\":1.50,\"b\":10}]}"), body::get);
     assertTrue(body.get().contains(raw), body::get);
+  }
+
+  @Test
+  void lookupReportsKeyInUseAfterLostResponse() throws Exception {
+    AtomicInteger lookups = new AtomicInteger();
+    HttpServer node = Web.listen(0);
+    node.createContext("/", exchange -> {
+      exchange.getResponseHeaders().set("Assent-Cluster", "c");
+      exchange.getResponseHeaders().set("Retry-After", "3600"); // longer than the call may take
+      if (exchange.getRequestURI().getPath().equals("/v1/cluster") || lookups.getAndIncrement() == 0) {
+        Web.respond(exchange, 502, "{}");
+      } else {
+        Web.respond(exchange, 409, "{\"details\":[{\"domain\":\"assent\",\"reason\":\"IDEMPOTENCY_KEY_IN_USE\"}]}");
+      }
+    });
+    try {
+      Assent assent = Assent.builder().endpoints(Web.url(node)).build();
+      failure(RejectedException.class, "IDEMPOTENCY_KEY_IN_USE", () -> assent.outcome("k", Duration.ofMinutes(10)));
+    } finally {
+      node.stop(0);
+    }
   }
 }
