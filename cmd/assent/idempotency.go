@@ -38,14 +38,17 @@ func newIDFor(key *string) txnid.ID {
 
 // adviseRetry adds the safe way to retry to the error of a command that begins the transaction id, if the outcome is
 // unknown. It returns any other error unchanged.
-func adviseRetry(err error, id string, hasKey, generatedID bool) error {
+func adviseRetry(err error, id string, key *string, generatedID bool) error {
 	if exit, ok := errors.AsType[*exitError](err); !ok || exit.code != exitUnknown {
 		return err
 	}
 	if r, ok := errors.AsType[*rejection](err); ok && r.Untaken() && !r.retryable() && !r.concernsCaller() { // a retry would fail too
+		if key != nil { // an earlier run may have committed the work under another ID
+			return adviseCommand(err, "list --idempotency-key "+shellWord(*key))
+		}
 		return adviseLookup(err, id)
 	}
-	if hasKey {
+	if key != nil {
 		return &exitError{exitUnknown, fmt.Errorf(
 			"%w\n  transaction %s may or may not have been accepted; run the same command again: its idempotency key makes that safe", err, id)}
 	}

@@ -12,7 +12,7 @@ import (
 
 func TestWorkThatMayHaveCommittedHasAnUnknownOutcome(t *testing.T) {
 	const submit, commit, step = "txn submit --op a=1 --id " + someID, "txn commit " + someID, "txn step " + someID + " 1 --lock a=k"
-	const lookup = "assent txn get " + someID
+	const lookup, byKey = "assent txn get " + someID, "assent txn list --idempotency-key k"
 	lost, tooLarge := response{http.StatusBadGateway, ""}, response{413, refusedBy("REQUEST_TOO_LARGE", "")}
 	expired, internal := response{410, refusedBy("ID_EXPIRED", "")}, response{500, refusedBy("INTERNAL", "")}
 	abortedWith := func(field string) response { return response{200, strings.Replace(abortedTx, "{", "{"+field+",", 1)} }
@@ -23,7 +23,10 @@ func TestWorkThatMayHaveCommittedHasAnUnknownOutcome(t *testing.T) {
 		advice    string
 	}{
 		{submit, []response{lost, tooLarge}, exitUnknown, lookup},
-		{submit + " --idempotency-key k", []response{lost, tooLarge}, exitUnknown, lookup},
+		{submit + " --idempotency-key k", []response{lost, tooLarge}, exitUnknown, byKey},
+		{submit, []response{tooLarge, {200, committedTx}}, exitUnknown, lookup},
+		{"txn submit --op a=1 --idempotency-key k", []response{tooLarge, {200, `{"state":"committed"}`}}, exitUnknown, byKey},
+		{"txn begin --id " + someID, []response{expired}, exitUnknown, lookup},
 		{commit, []response{lost, tooLarge}, exitUnknown, lookup},
 		{step, []response{lost, tooLarge}, exitUnknown, "an earlier attempt"},
 		{submit, []response{internal}, exitUnknown, "retry it safely with --id"},
@@ -33,8 +36,10 @@ func TestWorkThatMayHaveCommittedHasAnUnknownOutcome(t *testing.T) {
 		{submit, []response{abortedWith(`"hazard":true`)}, exitUnknown, lookup},
 		{commit, []response{abortedWith(`"restored":true`)}, exitUnknown, lookup},
 
-		{submit, []response{tooLarge}, exitRefused, ""},
-		{"txn submit --op a=1", []response{expired}, exitRefused, ""}, // the ID is new
+		{submit, []response{tooLarge, {404, refusedBy("NOT_FOUND", "")}}, exitRefused, ""},
+		{submit + " --idempotency-key k", []response{tooLarge, {200, `{"state":"no_record"}`}}, exitRefused, ""},
+		{submit, []response{{200, strings.Replace(abortedTx, `"refused"`, `"hazard"`, 1)}}, exitFailed, ""}, // it has been resolved
+		{"txn submit --op a=1", []response{expired}, exitRefused, ""},                                       // the ID is new
 		{submit, []response{lost, {409, refusedBy("ID_CONFLICT", "")}}, exitRefused, ""},
 		{"txn get " + someID, []response{lost, {404, refusedBy("NOT_FOUND", "")}}, exitRefused, ""},
 		{submit, []response{lost, {200, abortedTx}}, exitFailed, ""},

@@ -89,7 +89,7 @@ func (c *txnBeginCmd) Run(ctx context.Context, std *streams) error {
 		t, err = read[rest.Transaction](response)
 	}
 	if err != nil {
-		return adviseRetry(err, c.ID, b.IdempotencyKey != nil, generatedID)
+		return adviseRetry(unknownIfExpired(err, !generatedID), c.ID, b.IdempotencyKey, generatedID)
 	}
 	if err := show(&c.clientFlags, std.out, response, func(out io.Writer, t *rest.Transaction) { fmt.Fprintln(out, t.ID) }); err != nil {
 		return adviseLookup(err, t.ID)

@@ -163,3 +163,15 @@ func TestErrorWithoutJSONFormIsStillAnError(t *testing.T) {
 		}
 	}
 }
+
+func TestUnusableResponseKeepsTheCodeOfItsRefusal(t *testing.T) {
+	for name, want := range map[string]string{"code": "NO_FUNDS", "note": ""} {
+		a := chargeWith(name, "type: TYPE_STRING }")
+		const invalidChargeID = "\x0a\x01\xff"
+		sent := append(receipt(t, &a, name+`:"NO_FUNDS"`), invalidChargeID...)
+		r, err := accepted(t, &a).DoResponse(sent)
+		if err == nil || r.Result != nil || !wire.BodyMatches(r.Body, []string{`{"success":true,"` + name + `":"` + want + `"}`}) {
+			t.Errorf("%s: the rules see %s, and the error is %v", name, r.Body, err)
+		}
+	}
+}

@@ -37,26 +37,30 @@ func (s *Schema) UndoResponse(encoded []byte) (Response, error) {
 // decode falls back to the fields that the rules for bodies read, so that an unusable response can still report a failure.
 func decode(encoded []byte, d protoreflect.MessageDescriptor, descriptions []string, references []reference) (Response, error) {
 	r, err := decodeAll(encoded, d, descriptions, references)
-	if r.Body == nil {
-		r, _ = decodeAll(inspectedFields(encoded, d, descriptions), d, descriptions, nil) // the first error says more
-		r.Result = nil
+	// The first attempt also keeps the fields that explain a refusal, but one of those may be the unusable one.
+	for _, names := range [][]string{{"ok", "success", "error", "code", "reason", "message"}, {"ok", "success", "error"}} {
+		if r.Body == nil {
+			r, _ = decodeAll(onlyFields(encoded, d, names, descriptions), d, descriptions, nil) // the first error says more
+			r.Result = nil
+		}
 	}
 	return r, err
 }
 
-// inspectedFields removes the top-level fields that no rule for bodies reads. It keeps whatever it cannot parse.
-func inspectedFields(encoded []byte, d protoreflect.MessageDescriptor, descriptions []string) (kept []byte) {
+// onlyFields keeps the top-level fields that have one of the names, or occur in a description. It also keeps whatever it
+// cannot parse.
+func onlyFields(encoded []byte, d protoreflect.MessageDescriptor, names, descriptions []string) (kept []byte) {
 	if d.FullName() == "google.protobuf.Struct" || d.FullName() == "google.protobuf.Value" { // their members are not fields
 		return encoded
 	}
-	inspected := map[string]json.RawMessage{"ok": nil, "success": nil, "error": nil}
+	described := map[string]json.RawMessage{}
 	for _, description := range descriptions {
-		_ = json.Unmarshal([]byte(description), &inspected) // the registration has checked it
+		_ = json.Unmarshal([]byte(description), &described) // the registration has checked it
 	}
 	var numbers []protowire.Number
 	for i := range d.Fields().Len() {
-		if _, ok := inspected[d.Fields().Get(i).TextName()]; ok {
-			numbers = append(numbers, d.Fields().Get(i).Number())
+		if f := d.Fields().Get(i); described[f.TextName()] != nil || slices.Contains(names, f.TextName()) {
+			numbers = append(numbers, f.Number())
 		}
 	}
 	for len(numbers) > 0 && len(encoded) > 0 {

@@ -110,7 +110,7 @@ func (a *actionReading) read(p rm.Phase) rm.Result {
 	}
 	switch {
 	case success && p != rm.Undo && a.resemblesRefusal():
-		return indefinite(a.statusText()+", but the body is damaged JSON that begins like a refusal", shown)
+		return indefinite(a.statusText()+", but the body is damaged JSON that begins like a refusal (have the service send valid JSON)", shown)
 	case p == rm.Validate && successful(a.status): // only a refusal matters, so the body is ignored
 		return rm.Result{Kind: rm.Executed, Results: [][]byte{nil}}
 	case success && p != rm.Validate:

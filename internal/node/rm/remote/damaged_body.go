@@ -3,44 +3,68 @@ package remote
 import (
 	"bytes"
 	"regexp"
+	"slices"
 
 	"github.com/go-json-experiment/json/jsontext"
 )
 
-// objectStart matches the start of a JSON object with a member, together with the bracket of a list that it begins.
-var objectStart = regexp.MustCompile(`(\[\s*)?\{\s*"`)
+// objectStart matches a JSON object with a member, at the start of the body or of a line. Elsewhere in a line, it is
+// more likely a quotation, as in an XML response that echoes the request.
+var objectStart = regexp.MustCompile(`(?:\A\s*|\n)(\{)\s*"`)
 
-// intactStart returns the first JSON object of a body that is not valid JSON, up to its damage. It returns nil if the body
-// is valid or has no such object.
+// intactStart returns the JSON object of a body that is not valid JSON, up to its damage. It returns nil if the body
+// is valid or has another format.
 //
-//	Notice: line 3 {"code":51}         gives {"code":51}
+//	Notice: line 3\n{"code":51}        gives {"code":51}
 //	{"data":{"code":51,"score":NaN}}   gives {"data":{"code":51}}
-//	{"code":51,"id":1,"id":2}          gives {"code":51,"id":1}
+//	{"error":"C:\data"}                gives {"error":"?"}
 func intactStart(body []byte) []byte {
-	if jsontext.Value(withoutMark(body)).IsValid() {
+	body = withoutMark(body)
+	if jsontext.Value(body).IsValid() {
 		return nil
 	}
-	at := objectStart.FindIndex(body)
-	if at == nil || body[at[0]] == '[' {
+	at := objectStart.FindSubmatchIndex(body)
+	if at == nil {
 		return nil
 	}
-	object, end := body[at[0]:], int64(0)
-	d := jsontext.NewDecoder(bytes.NewReader(object))
-	for end == 0 || d.StackDepth() > 0 {
-		if _, err := d.ReadToken(); err != nil {
-			break
+	before, object := bytes.TrimSpace(body[:at[2]]), body[at[2]:]
+	start, complete := upToDamage(object)
+	if !complete {
+		if bytes.HasSuffix(before, []byte("[")) { // the object is an element of a list
+			return nil
 		}
-		if kind, tokens := d.StackIndex(d.StackDepth()); kind != '{' || tokens%2 == 0 { // not between a name and its value
+		return start
+	}
+	// Several objects are a stream, and one with text on both sides is part of a document.
+	if after := bytes.TrimSpace(object[len(start):]); len(after) > 0 && (len(before) > 0 || after[0] == '{') {
+		return nil
+	}
+	return start
+}
+
+// upToDamage returns the valid part of the object at the start of text, closed where necessary. A damaged string gets a
+// placeholder, because an error with a damaged text is still an error.
+func upToDamage(text []byte) (object []byte, complete bool) {
+	d := jsontext.NewDecoder(bytes.NewReader(text))
+	var end int64 // of the last token that is not a name
+	for _, err := d.ReadToken(); err == nil; _, err = d.ReadToken() {
+		if d.StackDepth() == 0 {
+			return text[:d.InputOffset()], true
+		}
+		if kind, tokens := d.StackIndex(d.StackDepth()); kind != '{' || tokens%2 == 0 {
 			end = d.InputOffset()
 		}
 	}
-	start := bytes.Clone(object[:end])
+	object = bytes.Clone(text[:end])
+	if name := d.InputOffset(); name > end && bytes.HasPrefix(bytes.TrimLeft(text[name:], ": \t\r\n"), []byte(`"`)) {
+		object = slices.Concat(text[:name], []byte(`:"?"`))
+	}
 	for depth := d.StackDepth(); depth > 0; depth-- {
 		closing := byte(']')
 		if kind, _ := d.StackIndex(depth); kind == '{' {
 			closing = '}'
 		}
-		start = append(start, closing)
+		object = append(object, closing)
 	}
-	return start
+	return object, false
 }

@@ -57,13 +57,21 @@ func TestIntactStartEndsAtTheDamage(t *testing.T) {
 	for body, want := range map[string]string{
 		`{"data":{"declined":true,"score":NaN}}`: `{"data":{"declined":true}}`,
 		`{"a":[{"b":1},x`:                        `{"a":[{"b":1}]}`,
-		`{"code":0}{"code":51}`:                  `{"code":0}`,
 		`{"a`:                                    `{}`,
-		`{"code":51}`:                            "",
-		`[1,{"ok":false}]`:                       "",
-		`[{"ok":false},NaN]`:                     "",
-		"OK":                                     "",
-		"":                                       "",
+		`{"error": "C:\data"}`:                   `{"error":"?"}`,
+		"{\"error\":{\"message\":\"a\nb\"}}":     `{"error":{"message":"?"}}`,
+		"Notice: {\"error\":\"miss\"}\n{\"success\":true}": `{"success":true}`,
+
+		// These are valid, or have other formats.
+		`{"code":51}`:                           "",
+		"[\n{\"ok\":false},NaN]":                "",
+		"[\n{\"ok\":false,\"a\":NaN}]":          "",
+		"{\"error\":\"row 1\"}\n{\"id\":2}\n":   "",
+		`Queued: {"job":7,"error":"disk full"}`: "",
+		"data: {\"success\":false}\n\n":         "",
+		"<Body>\n{\"success\":false}\n</Body>":  "",
+		"OK":                                    "",
+		"":                                      "",
 	} {
 		if got := intactStart([]byte(body)); string(got) != want {
 			t.Errorf("%s: got %s, want %s", body, got, want)
@@ -72,7 +80,7 @@ func TestIntactStartEndsAtTheDamage(t *testing.T) {
 }
 
 func FuzzIntactStart(f *testing.F) {
-	f.Add([]byte(`Notice {"a":[1,{"b":"c","d":NaN`))
+	f.Add([]byte(`{"a":[1,{"b":"c","d":NaN`))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		if start := intactStart(body); start != nil && (!json.Valid(start) || start[0] != '{') {
 			t.Fatalf("%q gives %q, which is no JSON object", body, start)
