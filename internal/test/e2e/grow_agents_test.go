@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
@@ -28,12 +29,13 @@ func TestGrowWithAgentsInsideTheNode(t *testing.T) {
 	pg := pgtest.Start(t, "max_prepared_transactions = 20")
 	proxy := proxytest.New(t, fmt.Sprint("127.0.0.1:", pg.Port))
 	settings := "agents:\n"
+	listeners := map[string]string{"healthy": porttest.Address(t), "frozen": porttest.Address(t)}
 	for service, address := range map[string]string{"healthy": fmt.Sprint("127.0.0.1:", pg.Port), "frozen": proxy.Address} {
 		testkit.NoError(t, pg.SQL(ctx, "postgres", "CREATE ROLE "+service+" LOGIN"))
 		testkit.NoError(t, pg.SQL(ctx, "postgres", "CREATE DATABASE "+service+" OWNER "+service))
 		testkit.NoError(t, pg.SQL(ctx, service, "CREATE TABLE entry (n int); GRANT ALL ON entry TO "+service))
 		settings += fmt.Sprintf("  - postgres: {service: %[1]s, dsn: 'postgres://%[1]s@%[2]s/%[1]s', listen: '%[3]s'}\n",
-			service, address, porttest.Address(t))
+			service, address, listeners[service])
 	}
 	dir := t.TempDir()
 	file := filepath.Join(dir, "assent.yaml")
@@ -76,12 +78,15 @@ func TestGrowWithAgentsInsideTheNode(t *testing.T) {
 		<-thawed
 		return proxytest.Forward
 	})
+	stopCalling := keepCalling(ctx, "http://"+listeners["frozen"]+"/assent/in-doubt")
+	defer stopCalling()
 	o.await(grow+" --within 4s", 0, "has 2 shards", "have not started. Services: frozen")
 	commit("healthy", 3)
 	if log := n.LogText(); !strings.Contains(log, "not waiting any longer") {
 		t.Errorf("the frozen agent was not abandoned:\n%s", log)
 	}
 
+	stopCalling()
 	thaw()
 	o.await(grow+" -o json", 0, `{"shards":2,"state":"grown"}`)
 	o.await("txn rollback "+id+" --url "+n.URL, 0)
@@ -91,5 +96,25 @@ func TestGrowWithAgentsInsideTheNode(t *testing.T) {
 		if err != nil || strings.TrimSpace(got) != "1 3" {
 			t.Errorf("%s has the entries %q, %v; want 1 and 3", service, got, err)
 		}
+	}
+}
+
+// keepCalling sends overlapping requests to an agent's URL until stop is called, as other nodes would. A frozen
+// database delays its agent's stop only while some call is waiting for it, and the agent's own queries leave gaps.
+func keepCalling(ctx context.Context, url string) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var calls sync.WaitGroup
+	calls.Go(func() {
+		for ctx.Err() == nil {
+			calls.Go(func() { _, _, _ = testkit.Request{URL: url}.Do(ctx) }) // no call is expected to succeed
+			select {
+			case <-time.After(time.Second):
+			case <-ctx.Done():
+			}
+		}
+	})
+	return func() {
+		cancel()
+		calls.Wait()
 	}
 }
