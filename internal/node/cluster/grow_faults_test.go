@@ -82,8 +82,10 @@ func TestNodeJoinsOnlyOnceEveryShardHasALeader(t *testing.T) {
 	t.Parallel()
 	w := newCalmWorld(t, 1)
 	first, others := w.add("n1"), []*machine{w.add("n2"), w.add("n3")}
+	// If one of them won an election before its restart, the shard would have no leader. So they must not start one after
+	// a timeout, nor early, when they find n1's port closed.
 	for _, m := range others {
-		m.election = 60_000 // if one of them won an election before its restart, the shard would have no leader
+		m.election, m.lacks = 60_000, []string{"failover"}
 	}
 	w.startAll()
 	w.serve(first, "bank-a", "bank-b")
@@ -111,7 +113,7 @@ func TestNodeJoinsOnlyOnceEveryShardHasALeader(t *testing.T) {
 	}
 
 	for _, m := range others {
-		m.election = first.election
+		m.election, m.lacks = first.election, nil
 		w.convertAndRestart(m)
 	}
 	testkit.NoError(t, awaitJoin())
