@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/dynamicpb"
 )
@@ -32,48 +31,6 @@ func (s *Schema) DoResponse(encoded []byte) (Response, error) {
 // UndoResponse decodes the response of the undo.
 func (s *Schema) UndoResponse(encoded []byte) (Response, error) {
 	return decode(encoded, s.undo.Output(), s.undoBodies, nil)
-}
-
-// decode falls back to the fields that the rules for bodies read, so that an unusable response can still report a failure.
-func decode(encoded []byte, d protoreflect.MessageDescriptor, descriptions []string, references []reference) (Response, error) {
-	r, err := decodeAll(encoded, d, descriptions, references)
-	// The first attempt also keeps the fields that explain a refusal, but one of those may be the unusable one.
-	for _, names := range [][]string{{"ok", "success", "error", "code", "reason", "message"}, {"ok", "success", "error"}} {
-		if r.Body == nil {
-			r, _ = decodeAll(onlyFields(encoded, d, names, descriptions), d, descriptions, nil) // the first error says more
-			r.Result = nil
-		}
-	}
-	return r, err
-}
-
-// onlyFields keeps the top-level fields that have one of the names, or occur in a description. It also keeps whatever it
-// cannot parse.
-func onlyFields(encoded []byte, d protoreflect.MessageDescriptor, names, descriptions []string) (kept []byte) {
-	if d.FullName() == "google.protobuf.Struct" || d.FullName() == "google.protobuf.Value" { // their members are not fields
-		return encoded
-	}
-	described := map[string]json.RawMessage{}
-	for _, description := range descriptions {
-		_ = json.Unmarshal([]byte(description), &described) // the registration has checked it
-	}
-	var numbers []protowire.Number
-	for i := range d.Fields().Len() {
-		if f := d.Fields().Get(i); described[f.TextName()] != nil || slices.Contains(names, f.TextName()) {
-			numbers = append(numbers, f.Number())
-		}
-	}
-	for len(numbers) > 0 && len(encoded) > 0 {
-		number, _, size := protowire.ConsumeField(encoded)
-		if size < 0 {
-			return append(kept, encoded...)
-		}
-		if slices.Contains(numbers, number) {
-			kept = append(kept, encoded[:size]...)
-		}
-		encoded = encoded[size:]
-	}
-	return kept
 }
 
 // decodeAll omits the values that have no JSON form. It fails if one of the descriptions or references uses such a value.
@@ -174,5 +131,5 @@ func isObject(f protoreflect.FieldDescriptor) bool {
 
 // nullIsAValue reports whether null would set the field, rather than leave it unset.
 func nullIsAValue(f protoreflect.FieldDescriptor) bool {
-	return typeOf(f) == "google.protobuf.Value" || typeOf(f) == "google.protobuf.NullValue"
+	return typeOf(f) == valueType || typeOf(f) == "google.protobuf.NullValue"
 }

@@ -103,8 +103,8 @@ func readMessage(response []byte, p rm.Phase, action *rm.Action, schema *protosc
 	read.Done, read.Undone, read.Refused = nil, nil, nil // these list gRPC's codes, and not HTTP's statuses
 	hasRules := !action.AnyBody || p == rm.Do && len(action.RefusedBodies) > 0
 	if err != nil && m.Body == nil && hasRules {
-		return indefinite(fmt.Sprintf("%s, but it may report a failure: %s (if this is a success, set the action's any_body, "+
-			"without refused_bodies)", read.statusText(), hidden.hideIn(err.Error())), nil)
+		return indefinite(fmt.Sprintf("%s, but it may report a failure: %s (have the service send a valid response within the limit)",
+			read.statusText(), hidden.hideIn(err.Error())), nil)
 	}
 	r := read.read(p)
 	if r.Kind == rm.Executed && !bytes.Equal(m.Result, m.Body) {

@@ -200,6 +200,60 @@ func TestUnusableGRPCResponseCanStillReportAFailure(t *testing.T) {
 	}
 }
 
+func TestUnusableGRPCSuccessEndsWhateverItsType(t *testing.T) {
+	field := func(number protowire.Number, value string) string {
+		return string(protowire.AppendString(protowire.AppendTag(nil, number, protowire.BytesType), value))
+	}
+	member := func(name, value string) string { return field(1, field(1, name)+field(2, value)) } // of a Struct
+	const isFalse, isTrue, isNaN = "\x20\x00", "\x20\x01", "\x11\x00\x00\x00\x00\x00\x00\xf8\x7f"
+	large := field(3, strings.Repeat("x", 1<<20))
+	oneof := []string{
+		`"success" number: 2 type: TYPE_BOOL }`, `"success" number: 2 type_name: "Order" oneof_index: 0 }`,
+		`"state" number: 3 type_name: "State" }`, `"error" number: 3 type_name: "Order" oneof_index: 0 } oneof_decl { name: "result" }`,
+	}
+	flagValue := []string{`"success" number: 2 type: TYPE_BOOL`, `"success" number: 2 type_name: ".google.protobuf.Value"`}
+	object := []string{`output_type: "Receipt"`, `output_type: ".google.protobuf.Struct"`}
+	value := []string{`output_type: "Receipt"`, `output_type: ".google.protobuf.Value"`}
+	for _, c := range []struct {
+		name      string
+		types     []string
+		response  string
+		succeeded bool
+	}{
+		{"large receipt", oneof, field(2, large), true},
+		{"receipt with invalid text", oneof, field(2, field(1, "\xff")), true},
+		{"error with invalid text", oneof, field(3, field(1, "\xff")), false},
+		{"false in a Value", flagValue, field(1, "\xff") + field(2, isFalse), false},
+		{"large Struct", object, member("pdf", large) + member("ok", isTrue), true},
+		{"Struct with a large receipt", object, member("success", large), true},
+		{"Struct with a NaN", object, member("score", isNaN), true},
+		{"failure in a large Struct", object, member("pdf", large) + member("ok", isFalse), false},
+		{"large error in a Struct", object, member("error", large), false},
+		{"large string", value, large, true},
+		{"large object", value, field(5, member("pdf", large)), true},
+		{"failure in a large object", value, field(5, member("pdf", large)+member("ok", isFalse)), false},
+	} {
+		a := grpctest.Charge("grpc://payment.invalid")
+		a.Descriptors, a.UndoRequest = grpctest.Descriptors(c.types...), `{"amount":"{payload.cents}"}`
+		schema, err := protoschema.Accept(&a)
+		if err != nil {
+			t.Fatal(err)
+		}
+		action := &rm.Action{Schema: func() (*protoschema.Schema, error) { return schema, nil }}
+		do, undo := readMessage([]byte(c.response), rm.Do, action, schema, nil), readMessage([]byte(c.response), rm.Undo, action, schema, nil)
+		wantDo, wantUndo := rm.Indefinite, rm.Indefinite
+		if c.succeeded {
+			wantDo, wantUndo = rm.Executed, rm.Done
+		}
+		if do.Kind != wantDo || undo.Kind != wantUndo || do.Unusable != c.succeeded {
+			t.Errorf("%s: the do is %.200s, and the undo is %.200s", c.name, told(do), told(undo))
+		}
+		if strings.Contains(do.Reason, "any_body") {
+			t.Errorf("%s: the advice would make every failure a success: %s", c.name, do.Reason)
+		}
+	}
+}
+
 func TestGRPCErrorFieldWithItsZeroValueIsNoError(t *testing.T) {
 	const success = "\x10\x01"
 	for _, c := range []struct{ field, zero, other, stored string }{
