@@ -10,7 +10,7 @@ import (
 
 // objectStart matches a JSON object with a member, at the start of the body or of a line. Elsewhere in a line, it is
 // more likely a quotation, as in an XML response that echoes the request.
-var objectStart = regexp.MustCompile(`(?:\A\s*|\n)(\{)\s*"`)
+var objectStart = regexp.MustCompile(`(?:\A|\n)[\s\x{feff}]*(\{)\s*"`)
 
 // intactStart returns the JSON object of a body that is not valid JSON, up to its damage. It returns nil if the body
 // is valid or has another format.
@@ -42,8 +42,8 @@ func intactStart(body []byte) []byte {
 	return start
 }
 
-// upToDamage returns the valid part of the object at the start of text, closed where necessary. A damaged string gets a
-// placeholder, because an error with a damaged text is still an error.
+// upToDamage returns the valid part of the object at the start of text, closed where necessary. A damaged string or
+// first element gets a placeholder, because an error with damaged content is still an error.
 func upToDamage(text []byte) (object []byte, complete bool) {
 	d := jsontext.NewDecoder(bytes.NewReader(text))
 	var end int64 // of the last token that is not a name
@@ -58,6 +58,12 @@ func upToDamage(text []byte) (object []byte, complete bool) {
 	object = bytes.Clone(text[:end])
 	if name := d.InputOffset(); name > end && bytes.HasPrefix(bytes.TrimLeft(text[name:], ": \t\r\n"), []byte(`"`)) {
 		object = slices.Concat(text[:name], []byte(`:"?"`))
+	}
+	switch object[len(object)-1] {
+	case '[':
+		object = append(object, `"?"`...)
+	case '{':
+		object = append(object, `"?":"?"`...)
 	}
 	for depth := d.StackDepth(); depth > 0; depth-- {
 		closing := byte(']')

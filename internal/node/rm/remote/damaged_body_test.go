@@ -13,6 +13,7 @@ func damagedForms(object string) map[string]string {
 	open := strings.TrimSuffix(object, "}")
 	return map[string]string{
 		"notice":        "[03-Jan] Deprecated: pay.php, line 3\n#0 {main}\n" + object,
+		"notice, space": "Deprecated: pay.php, line 3\n \ufeff" + object,
 		"trailing text": object + "\n<!-- 0.2 s -->",
 		"NaN":           open + `,"score":NaN}`,
 		"nested NaN":    open + `,"risk":{"scores":[1,NaN]}}`,
@@ -55,11 +56,14 @@ func TestDamagedBodyThatBeginsLikeAFailureIsNoSuccess(t *testing.T) {
 
 func TestIntactStartEndsAtTheDamage(t *testing.T) {
 	for body, want := range map[string]string{
-		`{"data":{"declined":true,"score":NaN}}`: `{"data":{"declined":true}}`,
-		`{"a":[{"b":1},x`:                        `{"a":[{"b":1}]}`,
-		`{"a`:                                    `{}`,
-		`{"error": "C:\data"}`:                   `{"error":"?"}`,
-		"{\"error\":{\"message\":\"a\nb\"}}":     `{"error":{"message":"?"}}`,
+		`{"data":{"declined":true,"score":NaN}}`:           `{"data":{"declined":true}}`,
+		`{"a":[{"b":1},x`:                                  `{"a":[{"b":1}]}`,
+		`{"a`:                                              `{"?":"?"}`,
+		"{\"error\":[\"a\nb\"]}":                           `{"error":["?"]}`,
+		`{"error":{"score":NaN}}`:                          `{"error":{"?":"?"}}`,
+		`{"error":[],"score":NaN}`:                         `{"error":[]}`,
+		`{"error": "C:\data"}`:                             `{"error":"?"}`,
+		"{\"error\":{\"message\":\"a\nb\"}}":               `{"error":{"message":"?"}}`,
 		"Notice: {\"error\":\"miss\"}\n{\"success\":true}": `{"success":true}`,
 
 		// These are valid, or have other formats.
