@@ -57,6 +57,9 @@ func (w *world) restore(b *backup) {
 	w.incarnation++
 	expireMs := w.nodes[0].Time().WallMs // the clock of the machine that runs the restore
 	for _, n := range w.nodes {
+		if n.Time().WallMs < expireMs {
+			w.audit.slowedUs = w.NowUs()
+		}
 		n.stop()
 	}
 	for i, s := range w.services {

@@ -34,6 +34,8 @@ func TestRareSituations(t *testing.T) {
 		"the release of an old claim is lost":            612000550,
 		"all clocks are set back under load":             613000072,
 		"a rollback arrives after a commit is forgotten": 913001416,
+		"a node is restarting when the load ends":        1040000201,
+		"the clock that restores is hours ahead":         1040001436,
 	} {
 		if r := swarm(seed, nil); r.Failure != "" {
 			t.Errorf("%s: %s", name, r.Failure)

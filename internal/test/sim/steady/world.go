@@ -101,6 +101,7 @@ func (w *world) clocksGoWrong() {
 			w.Hit(ClockAhead)
 		case ahead < 0:
 			w.Hit(ClockBehind)
+			w.audit.slowedUs = w.NowUs()
 		}
 	}
 }
