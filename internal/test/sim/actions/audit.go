@@ -79,7 +79,11 @@ func (a *auditor) recorded(lines []string, effects []txn.Effect) {
 		if e.Kind == txn.EffectWounded && !e.Waiting && j.called {
 			a.w.Fail("%s was wounded while not waiting, although one of its actions may have run", a.w.short(j.id.String()))
 		}
-		if t := a.w.log.tip.Get(e.ID); t != nil {
+		t := a.w.log.tip.Get(e.ID)
+		if e.Kind == txn.EffectForgotten { // it may have ended in this entry
+			t = e.Txn
+		}
+		if t != nil {
 			a.follow(j, t)
 		}
 	}

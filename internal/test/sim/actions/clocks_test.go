@@ -10,3 +10,10 @@ import (
 func TestSeedsWithCorrectedClocks(t *testing.T) {
 	sim.Seeds(t, 50, RunClocks).MustMeet(clockSituations...)
 }
+
+// Log time stands still for the entry after a clock is corrected, so that entry can end a transaction and forget it.
+func TestAuditorSeesADecisionThatIsForgottenAtOnce(t *testing.T) {
+	if r := RunClocks(1041000286, nil); r.Failure != "" {
+		t.Error(r.Failure)
+	}
+}
