@@ -34,8 +34,12 @@ func decode(encoded []byte, d protoreflect.MessageDescriptor, descriptions []str
 		return r, err
 	}
 	if d.FullName() == valueType { // the rules read only objects
-		encoded, _ = encodedField(encoded, structValue)
-		d = d.Fields().ByNumber(structValue).Message()
+		kept := keepMembers(encoded, d, func(m member) bool { return m.name == "struct_value" })
+		object, found := encodedField(kept, structValue)
+		if len(kept) > 0 && !found { // the part that cannot be parsed may report a failure
+			return Response{}, err
+		}
+		encoded, d = object, d.Fields().ByNumber(structValue).Message()
 	}
 	described := map[string]json.RawMessage{}
 	for _, description := range descriptions {

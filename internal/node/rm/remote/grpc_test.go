@@ -232,6 +232,8 @@ func TestUnusableGRPCSuccessEndsWhateverItsType(t *testing.T) {
 		{"large string", value, large, true},
 		{"large object", value, field(5, member("pdf", large)), true},
 		{"failure in a large object", value, field(5, member("pdf", large)+member("ok", isFalse)), false},
+		{"truncated Struct", object, member("ok", isFalse)[:8], false},
+		{"truncated object", value, field(5, member("ok", isFalse))[:10], false},
 	} {
 		a := grpctest.Charge("grpc://payment.invalid")
 		a.Descriptors, a.UndoRequest = grpctest.Descriptors(c.types...), `{"amount":"{payload.cents}"}`
