@@ -70,7 +70,7 @@ func (e *engine) RunAlone(ctx context.Context, tx *sql.Tx, locks sqlagent.KeyLoc
 		pg := conn.PgConn()
 		facts = e.schema.refreshed(ctx, pg)
 		if slices.ContainsFunc(steps, sqlagent.Step.NeedsReset) {
-			pg.CustomData()[needsReset] = true
+			stateOf(pg).needsReset = true
 		}
 		reset := ""
 		if slices.ContainsFunc(steps, sqlagent.Step.TouchesSettings) {

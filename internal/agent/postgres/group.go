@@ -48,9 +48,6 @@ const (
 	// no other session.
 	logTransaction = `SELECT FROM assent_watermark WHERE shards = 0 AND shard = 0 AND current_setting('wal_level') = 'logical'
 		FOR KEY SHARE SKIP LOCKED`
-
-	// groupStatements is the CustomData key for the statements that a session has prepared for groups.
-	groupStatements = "assent group statements"
 )
 
 // groupTx implements sqlagent.GroupTx. Each Try is one pipeline behind a savepoint, and so is Commit.
@@ -78,11 +75,7 @@ func (e *engine) RunGroup(ctx context.Context, resets bool, f func(sqlagent.Grou
 	}
 	defer conn.Release()
 	pg := conn.Conn().PgConn()
-	prepared, _ := pg.CustomData()[groupStatements].(map[string]*pgconn.StatementDescription)
-	if prepared == nil {
-		prepared = map[string]*pgconn.StatementDescription{}
-		pg.CustomData()[groupStatements] = prepared
-	}
+	prepared := stateOf(pg).groupStatements
 	err = e.attemptGroup(ctx, groupTx{conn: conn.Conn(), prepared: prepared}, resets, f)
 	e.schema.forgetIfOutdated(err)
 	if err != nil || len(prepared) > maxTexts {
@@ -101,7 +94,7 @@ func (e *engine) attemptGroup(ctx context.Context, blank groupTx, resets bool, f
 	blank.facts, blank.reset, blank.checked = e.schema.refreshed(ctx, pg), directReset, e.checked
 	opening := []string{beginGroup, setTimeouts, logTransaction, setSavepoint}
 	first := opening
-	if pooled := sharedSessionOf(pg); pooled != nil && resets {
+	if pooled := stateOf(pg).shared; pooled != nil && resets {
 		pooled.names.refresh(ctx, pg)
 		restore, err := pooled.readSettings(ctx, pg, beginGroup+"; ", true)
 		if err != nil {
@@ -350,7 +343,7 @@ func (tx *groupTx) prepare(ctx context.Context, text string) error {
 		return err
 	}
 	name := ""
-	if tx.conn.PgConn().CustomData()[throughPooler] == nil {
+	if !stateOf(tx.conn.PgConn()).throughPooler {
 		name = statementName(text)
 	}
 	description, err := tx.conn.PgConn().Prepare(ctx, name, text, nil)

@@ -41,7 +41,7 @@ func beginExpiry(ctx context.Context, db *sql.DB) (*sql.Tx, error) {
 		return nil, err
 	}
 	err = onCleanSession(ctx, tx, func(ctx context.Context, conn *pgx.Conn) error {
-		conn.PgConn().CustomData()[needsReset] = true // a trigger may run
+		stateOf(conn.PgConn()).needsReset = true // a trigger may run
 		return conn.PgConn().Exec(ctx, expirySettings).Close()
 	})
 	if err != nil {

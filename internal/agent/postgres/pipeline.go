@@ -65,18 +65,18 @@ type pipelineTrip struct {
 	*roundTrip
 	pg      *pgconn.PgConn
 	pooled  bool
-	parsed  map[string]string // what the round trip adds to statementsOf(pg)
+	parsed  map[string]string // what the round trip adds to sessionState.statements
 	reports []bool            // for each queued statement, whether the caller gets its response
 }
 
 func newPipelineTrip(pg *pgconn.PgConn) *pipelineTrip {
-	return &pipelineTrip{roundTrip: newTrip(), pg: pg, pooled: pg.CustomData()[throughPooler] != nil, parsed: map[string]string{}}
+	return &pipelineTrip{roundTrip: newTrip(), pg: pg, pooled: stateOf(pg).throughPooler, parsed: map[string]string{}}
 }
 
 func (t *pipelineTrip) keeps(c agentlink.Command) bool { return c.KeepPlan && !t.pooled }
 
-// pipelineKey returns a command's key in statementsOf. It differs from the keys of preparedName, which would fail on a
-// statement that a failed pipeline has left behind.
+// pipelineKey returns a command's key in sessionState.statements. It differs from the keys of preparedName, which would
+// fail on a statement that a failed pipeline has left behind.
 func pipelineKey(c agentlink.Command) string { return "pipeline " + c.SQL }
 
 // queue adds commands. Unlike preparedName, it parses a new statement only when the statement's turn comes, because the earlier
@@ -89,7 +89,7 @@ func (t *pipelineTrip) queue(commands []agentlink.Command) {
 			continue
 		}
 		key := pipelineKey(c)
-		name, known := statementsOf(t.pg)[key]
+		name, known := stateOf(t.pg).statements[key]
 		if !known {
 			name = statementName(key)
 			t.parsed[key] = name
@@ -107,7 +107,7 @@ func (t *pipelineTrip) probe(commands []agentlink.Command) {
 	}
 	t.queueOwn(beginProbe)
 	for _, c := range commands {
-		if name, known := statementsOf(t.pg)[pipelineKey(c)]; known {
+		if name, known := stateOf(t.pg).statements[pipelineKey(c)]; known {
 			t.put(&pgproto3.Describe{ObjectType: 'S', Name: name})
 		}
 	}
@@ -119,7 +119,7 @@ func (t *pipelineTrip) probe(commands []agentlink.Command) {
 func (t *pipelineTrip) recoverFromProbe() {
 	t.queueOwn(undoProbe)
 	t.queueOwn(endProbe)
-	known := statementsOf(t.pg)
+	known := stateOf(t.pg).statements
 	for _, name := range known {
 		t.closeStatement(name) // the function may have spared it
 	}
@@ -156,7 +156,7 @@ func (t *pipelineTrip) send(ctx context.Context) (responses []agentlink.Response
 		run = t.runOrCancel
 	}
 	if _, err = run(ctx, t.pg); err == nil {
-		maps.Copy(statementsOf(t.pg), t.parsed)
+		maps.Copy(stateOf(t.pg).statements, t.parsed)
 	}
 	return responses, err
 }

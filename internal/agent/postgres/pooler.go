@@ -34,7 +34,7 @@ type poolerWatch struct {
 }
 
 func (w *poolerWatch) afterConnect(ctx context.Context, conn *pgx.Conn) error {
-	w.inUse.Store(conn.PgConn().CustomData()[throughPooler] != nil)
+	w.inUse.Store(stateOf(conn.PgConn()).throughPooler)
 	watchSharedSession(ctx, conn.PgConn(), &w.settings)
 	return nil
 }

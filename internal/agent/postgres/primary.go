@@ -56,8 +56,7 @@ func (f *primaryFinder) beforeConnect(_ context.Context, c *pgx.ConnConfig) erro
 		}
 		address, _ := conn.RemoteAddr().(*net.TCPAddr) // nil for a Unix socket
 		f.latest.Store(address)
-		server, _ := pg.CustomData()[serverStart].(string)
-		f.Reached(conn, server)
+		f.Reached(conn, stateOf(pg).serverStart)
 		return nil
 	}
 	return nil

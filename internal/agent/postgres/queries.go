@@ -40,22 +40,19 @@ const wroteNothing = `WITH held AS (SELECT * FROM pg_catalog.pg_lock_status() WH
 				OR relkind = 'S' AND 'pg_catalog.pg_sequences'::regclass IN (SELECT relation FROM held)))) = 0
 	FROM held`
 
-// queryingTx is the CustomData key for the session's *sql.Tx, as long as all its statements look like queries.
-const queryingTx = "assent querying"
-
 // watchQueries must precede a branch's next operations. first says whether they are its first, and queries whether they
 // look like queries. watchQueries returns the statements for savepoints that must run before those operations. It also
 // reports whether the branch has had only queries so far, including those operations.
 func watchQueries(ctx context.Context, tx *sql.Tx, first, queries bool) (savepoints []string, only bool, err error) {
 	err = onCleanSession(ctx, tx, func(_ context.Context, conn *pgx.Conn) error {
-		data := conn.PgConn().CustomData()
-		querying := data[queryingTx] == tx
+		state := stateOf(conn.PgConn())
+		querying := state.queryingTx == tx
 		switch only = queries && (first || querying); {
 		case only && first:
-			data[queryingTx] = tx
+			state.queryingTx = tx
 			savepoints = []string{beginQueries}
 		case !only && querying:
-			delete(data, queryingTx)
+			state.queryingTx = nil
 			savepoints = []string{keepQueries}
 		}
 		return nil

@@ -13,9 +13,6 @@ import (
 // that shadows a real one, or a search path set by a function. This cannot be detected from the statement's
 // text, because any function may do it.
 
-// needsReset is the CustomData key that marks a session that has run client statements.
-const needsReset = "assent to clean"
-
 const resetTimeout = 10 * time.Second
 
 const (
@@ -33,13 +30,13 @@ const (
 // connection.
 func resetSession(conn *pgx.Conn) bool {
 	pg := conn.PgConn()
-	if pg.CustomData()[needsReset] == nil {
+	if !stateOf(pg).needsReset {
 		return true
 	}
-	delete(pg.CustomData(), needsReset)
+	stateOf(pg).needsReset = false
 	ctx, cancel := context.WithTimeout(context.Background(), resetTimeout)
 	defer cancel()
-	if pooled := sharedSessionOf(pg); pooled != nil { // see shared_session.go
+	if pooled := stateOf(pg).shared; pooled != nil { // see shared_session.go
 		pooled.names.refresh(ctx, pg)
 		// Session-level advisory locks survive a rollback, and would block other branches.
 		return pg.Exec(ctx, releaseLocks).Close() == nil
@@ -50,7 +47,7 @@ func resetSession(conn *pgx.Conn) bool {
 // resetStatement returns the statements that restore the settings with which tx began. They are meant for work that is
 // rolled back later. The first call of resetStatement for tx must precede the client's statements.
 func resetStatement(ctx context.Context, tx *sql.Tx, pg *pgconn.PgConn) (string, error) {
-	pooled := sharedSessionOf(pg)
+	pooled := stateOf(pg).shared
 	if pooled == nil {
 		return resetAll, nil
 	}

@@ -54,9 +54,6 @@ const stashedSettings = `'assent.settings'`
 
 var restoreStashed = fmt.Sprintf(restoreSettings, `pg_catalog.current_setting(`+stashedSettings+`)::json`)
 
-// sharedSessionKey is the CustomData key for the sharedSession of a connection through a pooler.
-const sharedSessionKey = "assent shared session"
-
 // sharedSession is what a connection knows about the server session that a pooler has lent it.
 type sharedSession struct {
 	names *customSettings
@@ -68,16 +65,10 @@ type sharedSession struct {
 
 // watchSharedSession prepares a new connection, if it goes through a pooler.
 func watchSharedSession(ctx context.Context, pg *pgconn.PgConn, names *customSettings) {
-	if pg.CustomData()[throughPooler] != nil {
-		pg.CustomData()[sharedSessionKey] = &sharedSession{names: names}
+	if stateOf(pg).throughPooler {
+		stateOf(pg).shared = &sharedSession{names: names}
 		names.refresh(ctx, pg)
 	}
-}
-
-// sharedSessionOf returns nil for a direct connection.
-func sharedSessionOf(pg *pgconn.PgConn) *sharedSession {
-	s, _ := pg.CustomData()[sharedSessionKey].(*sharedSession)
-	return s
 }
 
 func (s *sharedSession) watched() string {
@@ -105,7 +96,7 @@ func (s *sharedSession) readSettings(ctx context.Context, pg *pgconn.PgConn, pre
 
 // noteSettings reads the settings of a shared session, unless tx has done so already.
 func noteSettings(ctx context.Context, tx *sql.Tx, pg *pgconn.PgConn, all bool) error {
-	s := sharedSessionOf(pg)
+	s := stateOf(pg).shared
 	if s == nil || s.tx == tx {
 		return nil
 	}
@@ -119,7 +110,7 @@ func noteSettings(ctx context.Context, tx *sql.Tx, pg *pgconn.PgConn, all bool) 
 // restoreBeforeEnd returns the SQL that cleans up a shared session, to be appended to the last statement of tx. The
 // transaction's deferred triggers must have run by then.
 func restoreBeforeEnd(tx *sql.Tx, pg *pgconn.PgConn) string {
-	if s := sharedSessionOf(pg); s != nil && s.tx == tx {
+	if s := stateOf(pg).shared; s != nil && s.tx == tx {
 		return "; " + s.restoreWatched + "; " + releaseLocks
 	}
 	return ""
@@ -131,7 +122,7 @@ func restoreBeforeEnd(tx *sql.Tx, pg *pgconn.PgConn) string {
 func cleanSharedSession(ctx context.Context, tx *sql.Tx, onePhase bool) error {
 	return onCleanSession(ctx, tx, func(ctx context.Context, conn *pgx.Conn) error {
 		pg := conn.PgConn()
-		if sharedSessionOf(pg) == nil {
+		if stateOf(pg).shared == nil {
 			return nil
 		}
 		statements := checkConstraints
