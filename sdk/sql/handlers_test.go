@@ -4,38 +4,98 @@ package sdksql_test
 
 import (
 	"database/sql"
+	"sync"
 	"testing"
 
 	"github.com/assent-tx/assent/internal/test/support/testkit"
 	sdksql "github.com/assent-tx/assent/sdk/sql"
 )
 
+const swallowing = `CREATE TABLE busy ();
+	CREATE FUNCTION try_busy() RETURNS void LANGUAGE plpgsql AS 'BEGIN LOCK busy; EXCEPTION WHEN OTHERS THEN END'`
+
+// wantTimeouts checks the work's lock timeout and statement timeout.
+func (b *bank) wantTimeouts(both string) {
+	b.t.Helper()
+	check := `SELECT 1 / (current_setting('lock_timeout') || ' ' || current_setting('statement_timeout') = '` + both + `')::int`
+	want(b.t, b, newBranch(operation{Then: []string{check}}).with("one_phase", true), "prepare", 200, `"yes"`)
+}
+
 // While a table stays locked, work that needs the table cannot succeed, even if its function catches every error.
 func functionsCannotSwallowLockTimeouts(t *testing.T, b *bank) {
-	// The file repairs an installation of an earlier release.
-	b.exec(`CREATE OR REPLACE FUNCTION assent_v1.begin_work(c assent_v1.call, preparer text) RETURNS void LANGUAGE sql AS ''`,
-		`CREATE ROLE reader LOGIN`)
-	b.as("reader").exec(sdksql.PostgreSQL)
-	b.exec(sdksql.PostgreSQL)
-
-	wantTimeouts := func(both string) {
-		t.Helper()
-		check := `SELECT 1 / (current_setting('lock_timeout') || ' ' || current_setting('statement_timeout') = '` + both + `')::int`
-		want(t, b, newBranch(operation{Then: []string{check}}).with("one_phase", true), "prepare", 200, `"yes"`)
-	}
-	wantTimeouts("300ms 0")
-	b.exec(`CREATE TABLE busy ()`,
-		`CREATE FUNCTION try_busy() RETURNS void LANGUAGE plpgsql AS 'BEGIN LOCK busy; EXCEPTION WHEN OTHERS THEN END'`)
-	wantTimeouts("0 20s")
+	b.wantTimeouts("300ms 0")
+	b.exec(swallowing)
+	b.wantTimeouts("0 0")
+	want(t, b, newBranch(operation{Then: []string{`SELECT pg_sleep(0.7)`}}).with("one_phase", true), "prepare", 200, `"yes"`)
 
 	_, err := b.begin(sql.LevelDefault).Exec(`LOCK busy`)
 	testkit.NoError(t, err)
-	b.thin = &thin{db: b.connect(b.server.DSN(b.name) + "&statement_timeout=1000"), service: b.service}
+	// This role may not cancel its own sessions unless it stops acting as the owner.
+	b.exec(`CREATE ROLE busy_owner; CREATE ROLE busy_login LOGIN IN ROLE busy_owner; ALTER ROLE busy_login SET role = busy_owner;
+		GRANT ALL ON ALL TABLES IN SCHEMA public TO busy_owner`)
+	for _, b := range []*bank{b, b.as("busy_login")} {
+		c := newBranch(operation{Then: []string{`SELECT try_busy()`}}).with("one_phase", true)
+		want(t, b, c, "prepare", 200, "55P03, retryable: canceling statement due to lock timeout")
+		want(t, b, c, "do", 503, "is retried")
+		b.wantEffects(c, 0)
+	}
+}
+
+// A check cancels nothing but an overdue lock wait of its own transaction.
+func checksSpareOtherTransactions(t *testing.T, b *bank) {
+	b.exec(swallowing)
+	holder, ended := b.begin(sql.LevelDefault), b.begin(sql.LevelDefault)
+	_, err := holder.Exec(`LOCK busy`)
+	testkit.NoError(t, err)
+	entered, err := callFunction(t.Context(), ended, "enter_watched", newBranch(operation{}).request("prepare"))
+	if testkit.NoError(t, err); !entered.Work { // the first call binds the database
+		b.exec(entered.After...)
+		entered, err = callFunction(t.Context(), ended, "enter_watched", newBranch(operation{}).request("prepare"))
+	}
+	if err != nil || entered.Watch == "" {
+		t.Fatalf("got %+v, %v; want a watch", entered, err)
+	}
+	var application sync.WaitGroup
+	defer application.Wait()
+	application.Go(func() {
+		if _, err := ended.Exec(`ROLLBACK; BEGIN; SELECT pg_current_xact_id(); LOCK busy`); err != nil {
+			t.Errorf("the session's next transaction failed: %v", err)
+		}
+	})
+	defer func() { _ = holder.Rollback() }()
+	testkit.Await(t, "the next transaction has waited for a lock timeout", func() bool {
+		return b.value(`SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'
+			AND query_start < clock_timestamp() - interval '400 ms'`) == "1"
+	})
+	for _, watch := range []string{entered.Watch, `{}`} {
+		if check, err := callFunction(t.Context(), b.db, "cancel_overdue", watch); err != nil || check.Canceled {
+			t.Errorf("the check of %s: %+v, %v", watch, check, err)
+		}
+	}
+}
+
+// The file repairs an installation of an earlier release, whose SDKs keep their statement timeout.
+func upgradeToWatchedWork(t *testing.T, b *bank) {
+	b.exec(`CREATE OR REPLACE FUNCTION assent_v1.begin_work(c assent_v1.call, preparer text) RETURNS void LANGUAGE sql AS ''`,
+		`DROP FUNCTION assent_v1.enter_watched, assent_v1.cancel_overdue`,
+		`CREATE ROLE non_owner LOGIN; GRANT CREATE ON SCHEMA assent_v1 TO non_owner`, swallowing)
+	b.as("non_owner").exec(sdksql.PostgreSQL)
+	b.wantValue("true", `SELECT to_regproc('assent_v1.cancel_overdue') IS NULL`)
+	b.exec(sdksql.PostgreSQL)
+	b.wantTimeouts("0 0")
+	b.unwatched = true
+	b.wantTimeouts("0 20s")
+
+	_, err := b.begin(sql.LevelDefault).Exec(`LOCK busy`)
+	testkit.NoError(t, err)
+	b.thin = &thin{db: b.connect(b.server.DSN(b.name) + "&statement_timeout=1000"), service: b.service, unwatched: true}
 	for _, phase := range []string{"prepare", "do"} {
 		c := newBranch(operation{Then: []string{`SELECT try_busy()`}}).with("one_phase", true)
 		want(t, b, c, phase, 500, "")
 		b.wantEffects(c, 0)
 	}
+	b.unwatched = false
+	b.wantTimeouts("0 1s")
 }
 
 // Searching the text of all functions is too slow for every branch. An operator that hides ~* counts the searches.

@@ -13,6 +13,7 @@ import (
 	"path"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -25,7 +26,11 @@ type thin struct {
 	service string
 	code    string   // of its refusals
 	bodies  sync.Map // the responses of the branches that it prepared
+
+	unwatched bool // it calls enter, as the SDKs of earlier releases do
 }
+
+const lockTimeout = 300 * time.Millisecond
 
 type reply struct {
 	Work    bool
@@ -35,6 +40,10 @@ type reply struct {
 	Status  int
 	Body    string
 	Cached  bool
+
+	Watch    string
+	Canceled bool
+	AgainMs  int `json:"again_ms"`
 }
 
 type querier interface {
@@ -100,7 +109,7 @@ func (p *thin) parse(ctx context.Context, w http.ResponseWriter, r *http.Request
 		return nil, err
 	}
 	phase := path.Base(r.URL.Path)
-	request := map[string]any{"service": p.service, "phase": phase, "lock_timeout_ms": 300}
+	request := map[string]any{"service": p.service, "phase": phase, "lock_timeout_ms": lockTimeout.Milliseconds()}
 	alone := func(function string) func() (reply, error) {
 		return func() (reply, error) { return callFunction(ctx, p.db, function, encode(request)) }
 	}
@@ -163,12 +172,16 @@ func (p *thin) work(ctx context.Context, request, key, phase string, payloads []
 		return r, err
 	}
 	defer func() { _ = tx.Rollback() }()
-	if r, err = callFunction(ctx, tx, "enter", request); err != nil {
+	enter := "enter_watched"
+	if p.unwatched {
+		enter = "enter"
+	}
+	if r, err = callFunction(ctx, tx, enter, request); err != nil {
 		return r, err
 	}
 	if !r.Work {
 		err = tx.Commit()
-	} else if r, err = p.runAndSeal(ctx, tx, key, phase, payloads, r.Result); err != nil {
+	} else if r, err = p.runAndSeal(ctx, tx, key, phase, payloads, r); err != nil {
 		_ = tx.Rollback()
 		failure := map[string]any{}
 		var server *pgconn.PgError
@@ -185,7 +198,35 @@ func (p *thin) work(ctx context.Context, request, key, phase string, payloads []
 	return r, err
 }
 
-func (p *thin) runAndSeal(ctx context.Context, tx *sql.Tx, key, phase string, payloads []json.RawMessage, result string) (r reply, err error) {
+// watch cancels the overdue lock waits of a transaction. Its result ends the watch, and explains the work's error.
+func (p *thin) watch(ctx context.Context, watch string) (stop func(error) error) {
+	var watcher sync.WaitGroup
+	var canceled bool
+	stopped := make(chan struct{})
+	watcher.Go(func() {
+		for pause := lockTimeout; watch != ""; {
+			select {
+			case <-stopped:
+				return
+			case <-time.After(pause):
+			}
+			pause = lockTimeout
+			if check, err := callFunction(ctx, p.db, "cancel_overdue", watch); err == nil {
+				canceled, pause = canceled || check.Canceled, time.Duration(check.AgainMs)*time.Millisecond
+			}
+		}
+	})
+	return func(err error) error {
+		close(stopped)
+		watcher.Wait()
+		if server, ok := errors.AsType[*pgconn.PgError](err); ok && canceled && server.Code == "57014" {
+			return &pgconn.PgError{Code: "55P03", Message: "canceling statement due to lock timeout"}
+		}
+		return err
+	}
+}
+
+func runPayloads(ctx context.Context, tx *sql.Tx, phase string, payloads []json.RawMessage, result string) (r reply, err error) {
 	var results []string
 	for _, payload := range payloads {
 		if phase == "undo" {
@@ -198,7 +239,13 @@ func (p *thin) runAndSeal(ctx context.Context, tx *sql.Tx, key, phase string, pa
 		}
 		results = append(results, string(payload))
 	}
-	if r, err = callFunction(ctx, tx, "seal", "["+strings.Join(results, ",")+"]"); err != nil {
+	return callFunction(ctx, tx, "seal", "["+strings.Join(results, ",")+"]")
+}
+
+func (p *thin) runAndSeal(ctx context.Context, tx *sql.Tx, key, phase string, payloads []json.RawMessage, entered reply) (reply, error) {
+	stop := p.watch(ctx, entered.Watch)
+	r, err := runPayloads(ctx, tx, phase, payloads, entered.Result)
+	if err = stop(err); err != nil {
 		return r, err
 	}
 	if r.Prepare == "" {
