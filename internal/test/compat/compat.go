@@ -16,7 +16,7 @@ import (
 // Releases are the commits that this source must stay compatible with, oldest first.
 var Releases = []string{
 	"1d35c22", "7057185", "02e09d7", "d9ccf9b", "386d762", "8260a213", "693effde", "57de110f", "9cb9fdc0", "292c6129", "776d22f6",
-	"99484e8b",
+	"99484e8b", "260a4211",
 }
 
 // Unexplained returns the incompatibilities in broken that have no entry in reasons, and a message for
