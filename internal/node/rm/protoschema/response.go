@@ -35,9 +35,6 @@ func (s *Schema) UndoResponse(encoded []byte) (Response, error) {
 
 // decodeAll omits the values that have no JSON form. It fails if one of the descriptions or references uses such a value.
 func decodeAll(encoded []byte, d protoreflect.MessageDescriptor, descriptions []string, references []reference) (Response, error) {
-	if err := checkSize("the response", encoded); err != nil {
-		return Response{}, err
-	}
 	notValid := func(why error) error {
 		return fmt.Errorf("the response is not a valid %s: %w", d.FullName(), plain(why))
 	}

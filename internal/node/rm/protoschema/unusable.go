@@ -28,8 +28,11 @@ type member struct {
 }
 
 // decode falls back to the members that the rules for bodies read, so that an unusable response can still report a failure.
-func decode(encoded []byte, d protoreflect.MessageDescriptor, descriptions []string, references []reference) (Response, error) {
-	r, err := decodeAll(encoded, d, descriptions, references)
+// Only the transport limits the size of those members, because a described field may have a large one beside it.
+func decode(encoded []byte, d protoreflect.MessageDescriptor, descriptions []string, references []reference) (r Response, err error) {
+	if err = checkSize("the response", encoded); err == nil {
+		r, err = decodeAll(encoded, d, descriptions, references)
+	}
 	if r.Body != nil {
 		return r, err
 	}

@@ -200,6 +200,39 @@ func TestUnusableGRPCResponseCanStillReportAFailure(t *testing.T) {
 	}
 }
 
+func TestLargeGRPCResponseIsReadByItsNestedDescription(t *testing.T) {
+	const success = "\x10\x01"
+	field := func(number protowire.Number, value string) string {
+		return string(protowire.AppendString(protowire.AppendTag(nil, number, protowire.BytesType), value))
+	}
+	a := grpctest.Charge("grpc://payment.invalid")
+	a.Descriptors = grpctest.Descriptors(`type_name: "State" }`, `type_name: "State" } field { name: "order" number: 4 type_name: "Placed" }
+		nested_type { name: "Placed" field { name: "status" number: 1 type: TYPE_STRING } field { name: "pdf" number: 2 type: TYPE_BYTES } }`)
+	created, declined := []string{`{"order":{"status":"CREATED"}}`}, []string{`{"order":{"status":"DECLINED"}}`}
+	for _, c := range []struct {
+		status        string
+		done, refused []string
+		want          rm.Kind
+	}{
+		{"CREATED", nil, declined, rm.Executed},
+		{"CREATED", created, nil, rm.Executed},
+		{"DECLINED", nil, declined, rm.Refused},
+		{"DECLINED", created, nil, rm.Indefinite},
+	} {
+		a.DoneBodies, a.RefusedBodies = c.done, c.refused
+		schema, err := protoschema.Accept(&a)
+		if err != nil {
+			t.Fatal(err)
+		}
+		action := &rm.Action{DoneBodies: c.done, RefusedBodies: c.refused, Schema: func() (*protoschema.Schema, error) { return schema, nil }}
+		response := success + field(4, field(1, c.status)+field(2, strings.Repeat("x", 1200<<10)))
+		do := readMessage([]byte(response), rm.Do, action, schema, nil)
+		if do.Kind != c.want || do.Unusable != (c.want == rm.Executed) || len(do.Reason) > rm.MaxReasonBytes {
+			t.Errorf("%v: the do is %.200s", c, told(do))
+		}
+	}
+}
+
 func TestUnusableGRPCSuccessEndsWhateverItsType(t *testing.T) {
 	field := func(number protowire.Number, value string) string {
 		return string(protowire.AppendString(protowire.AppendTag(nil, number, protowire.BytesType), value))
