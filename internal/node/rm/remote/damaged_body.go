@@ -12,6 +12,9 @@ import (
 // more likely a quotation, as in an XML response that echoes the request.
 var objectStart = regexp.MustCompile(`(?:\A|\n)[\s\x{feff}]*(\{)\s*"`)
 
+// nextRecord matches the boundary between two JSON lines. Within one object, a comma would separate them.
+var nextRecord = regexp.MustCompile(`\}\s*\n\{\s*"`)
+
 // intactStart returns the JSON object of a body that is not valid JSON, up to its damage. It returns nil if the body
 // is valid or has another format.
 //
@@ -28,9 +31,12 @@ func intactStart(body []byte) []byte {
 		return nil
 	}
 	before, object := bytes.TrimSpace(body[:at[2]]), body[at[2]:]
+	if endsInsideList(before) {
+		return nil
+	}
 	start, complete := upToDamage(object)
 	if !complete {
-		if bytes.HasSuffix(before, []byte("[")) { // the object is an element of a list
+		if nextRecord.Match(object) {
 			return nil
 		}
 		return start
@@ -40,6 +46,12 @@ func intactStart(body []byte) []byte {
 		return nil
 	}
 	return start
+}
+
+// endsInsideList reports whether a value that follows text is an element of a list, or a member of such an element.
+func endsInsideList(text []byte) bool {
+	endsWith := func(suffix string) bool { return bytes.HasSuffix(text, []byte(suffix)) }
+	return bytes.Contains(text, []byte("[")) && slices.ContainsFunc([]string{"[", ",", `":`}, endsWith)
 }
 
 // upToDamage returns the valid part of the object at the start of text, closed where necessary. A damaged string or

@@ -83,6 +83,23 @@ func TestIntactStartEndsAtTheDamage(t *testing.T) {
 	}
 }
 
+func TestDamagedRowIsNotTakenForTheWholeBody(t *testing.T) {
+	for body, want := range map[string]rm.Kind{
+		"[{\"ok\":true}, \n {\"ok\":false,\"id\":1,\"id\":2}]":    rm.Executed, // as json_agg writes it
+		"[{\"ok\":true},\r\n{\"ok\":false,\"score\":NaN}]":        rm.Executed,
+		"[{\"ok\":true},\n{\"ok\":false}":                         rm.Executed,
+		"[{\"check\":\n{\"ok\":false,\"score\":NaN}}]":            rm.Executed,
+		"{\"ok\":false,\"score\":NaN}\n{\"ok\":true}\n":           rm.Executed,
+		"Warning: in pay.php,\n{\"ok\":false,\"score\":NaN}":      rm.Indefinite,
+		"[03-Jan] Warning:\n{\"ok\":false,\"score\":NaN}":         rm.Indefinite,
+		"{\"ok\":false,\"rows\":[\n{\"a\":NaN},\n{\"a\":1}\n]}\n": rm.Indefinite,
+	} {
+		if do, _ := readAction(rm.Action{}, 200, []byte(body)); do.Kind != want {
+			t.Errorf("%q: the do is %s, want %s", body, told(do), want)
+		}
+	}
+}
+
 func FuzzIntactStart(f *testing.F) {
 	f.Add([]byte(`{"a":[1,{"b":"c","d":NaN`))
 	f.Fuzz(func(t *testing.T, body []byte) {
