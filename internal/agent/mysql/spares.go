@@ -2,6 +2,7 @@ package mysql
 
 import (
 	"context"
+	"database/sql"
 	"database/sql/driver"
 	"sync/atomic"
 
@@ -10,7 +11,11 @@ import (
 
 func (d *database) sparePool() sqlagent.Pool {
 	direct := func() bool { return false } // a proxy cannot be detected
-	return sqlagent.Pool{DB: d.db, Established: d.established, CloseIdle: d.closeIdle, Direct: direct}
+	return sqlagent.Pool{DB: d.db, Established: d.established, CloseIdle: d.closeIdle, Disconnect: disconnect, Direct: direct}
+}
+
+func disconnect(conn *sql.Conn) {
+	_ = conn.Raw(func(any) error { return driver.ErrBadConn }) // makes database/sql close the connection
 }
 
 func (d *database) closeIdle(keep int) {

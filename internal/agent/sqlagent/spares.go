@@ -35,8 +35,9 @@ type Spares struct {
 	enabled func() bool
 	log     *slog.Logger
 
-	asked   atomic.Bool // Has was called in the current period of shrinkAfter
-	wanted  chan int    // capacity 1: the size to which the pool should grow
+	asked   atomic.Bool  // Has was called in the current period of shrinkAfter
+	open    atomic.Int64 // the argument of the latest such call
+	wanted  chan int     // capacity 1: the size to which the pool should grow
 	stop    context.CancelFunc
 	growing sync.WaitGroup
 }
@@ -44,8 +45,9 @@ type Spares struct {
 // Pool is what Spares needs of an agent's pool.
 type Pool struct {
 	DB          *sql.DB
-	Established func() int     // counts the connections, without those that are still connecting
-	CloseIdle   func(keep int) // closes idle connections until only keep connections remain
+	Established func() int      // counts the connections, without those that are still connecting
+	CloseIdle   func(keep int)  // closes idle connections until only keep connections remain
+	Disconnect  func(*sql.Conn) // ends a connection's session, so that the pool cannot keep it
 	// Direct reports whether each connection is known to have its own session at the server. A pooler may have far fewer
 	// sessions than clients.
 	Direct func() bool
@@ -70,6 +72,7 @@ func (p *Spares) Has(open int) bool {
 		return false
 	}
 	p.asked.Store(true)
+	p.open.Store(int64(open))
 	established := p.pool.Established()
 	if wanted := min(needed+readySpares, p.size); established < wanted {
 		select {
@@ -92,7 +95,7 @@ func (p *Spares) run(ctx context.Context) {
 			if shrink == nil {
 				earlierSize, shrink = p.pool.Established(), time.After(shrinkAfter)
 			}
-			p.growOrPause(ctx, size)
+			p.growOrPause(ctx, size, earlierSize)
 		case <-shrink:
 			if p.asked.Swap(false) || p.pool.DB.Stats().InUse > p.limit {
 				shrink = time.After(shrinkAfter)
@@ -104,8 +107,8 @@ func (p *Spares) run(ctx context.Context) {
 	}
 }
 
-func (p *Spares) growOrPause(ctx context.Context, size int) {
-	err := p.grow(ctx, size)
+func (p *Spares) growOrPause(ctx context.Context, size, earlierSize int) {
+	err := p.grow(ctx, size, earlierSize)
 	if err == nil || ctx.Err() != nil {
 		return
 	}
@@ -119,17 +122,42 @@ func (p *Spares) growOrPause(ctx context.Context, size int) {
 
 // grow establishes connections until the pool has size of them. A pool connects only when it has no idle connection, so
 // grow holds those meanwhile.
-func (p *Spares) grow(ctx context.Context, size int) error {
+//
+// If the server rejects a connection, its other clients cannot connect either. grow then gives back the connections that
+// it has added in vain. After a timeout it keeps them, so that a slow server's pool grows over several attempts.
+func (p *Spares) grow(ctx context.Context, size, earlierSize int) error {
 	ctx, cancel := context.WithTimeout(ctx, growTimeout)
 	defer cancel()
+	var held []*sql.Conn
 	for p.pool.Established() < size {
 		conn, err := p.pool.DB.Conn(ctx)
 		if err != nil {
+			if ctx.Err() == nil {
+				p.disconnectSurplus(held, earlierSize)
+			}
 			return err
 		}
 		defer conn.Close()
+		held = append(held, conn)
 	}
 	return nil
+}
+
+// disconnectSurplus shrinks the pool towards its earlier size. It leaves the connections that a spare branch needs.
+func (p *Spares) disconnectSurplus(held []*sql.Conn, earlierSize int) {
+	established, open := p.pool.Established(), int(p.open.Load())
+	keep := earlierSize
+	switch withNext := open + 1 + keptConnections; {
+	case established >= withNext:
+		keep = max(keep, withNext)
+	case open > p.limit:
+		keep = max(keep, open+keptConnections)
+	}
+	for i, conn := range held {
+		if i < established-keep {
+			p.pool.Disconnect(conn)
+		}
+	}
 }
 
 // Close stops growing the pool. p may be nil.
