@@ -2,10 +2,12 @@ package recovery
 
 import (
 	"context"
+	"iter"
 	"maps"
 	"slices"
 	"time"
 
+	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/node/lostcommits"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/protocol/wire"
@@ -14,10 +16,17 @@ import (
 // lookupsPerRound limits the lost commits that one call of Needed.Services looks up. The next call continues.
 const lookupsPerRound = 2000
 
+// incidentGap is how long a service must list no recent orphan before its next one counts as a new incident.
+const incidentGap = time.Hour
+
 // Needed finds the services whose records the list needs. Its zero value is ready to use.
 type Needed struct {
 	byService map[string]lookedUp
+	incidents map[string]incident // by the service that lists the orphans
 }
+
+// incident is a period in which a service has kept listing recent orphans.
+type incident struct{ began, lastSeen time.Time }
 
 // lookedUp has the services that take part in the first few of one service's lost commits.
 type lookedUp struct {
@@ -46,12 +55,11 @@ func (n *Needed) Services(ctx context.Context, s *Source) (services map[string]b
 			}
 		}
 	}
+	maps.DeleteFunc(n.incidents, func(_ string, i incident) bool { return time.Since(i.lastSeen) >= incidentGap })
 	unrecorded := false
-	for _, o := range s.Sweep.Orphans {
-		if id, err := txnid.Parse(o.Transaction); err == nil && CoversOrphan(o.Cause) && recent(id.UnixMs()) {
-			add(services, id, entryCauses{orphans: []wire.Orphan{o}})
-			unrecorded = unrecorded || o.Cause == wire.OrphanUnrecorded
-		}
+	for id, o := range n.recentOrphans(s.Sweep.Orphans) {
+		add(services, id, entryCauses{orphans: []wire.Orphan{o}})
+		unrecorded = unrecorded || o.Cause == wire.OrphanUnrecorded
 	}
 	if unrecorded { // the log cannot name the transaction's other services, so any of them may have the only proof of its commit
 		for _, service := range s.Services {
@@ -81,4 +89,40 @@ func (n *Needed) Services(ctx context.Context, s *Source) (services map[string]b
 		maps.Copy(services, done.services)
 	}
 	return services, complete
+}
+
+// recentOrphans yields the orphans that hold back the clean-up. The service chooses the ids that it lists, so their timestamps
+// alone would not bound the pause. All orphans of one incident therefore share one lostcommits.RecoveryTime. Incidents are
+// not stored, so a new leader counts that time afresh.
+//
+// An id from the future needs no pause yet, because no watermark can reach it.
+func (n *Needed) recentOrphans(orphans []wire.Orphan) iter.Seq2[txnid.ID, wire.Orphan] {
+	const maxAhead = txn.MaxIDAheadMs * time.Millisecond
+	return func(yield func(txnid.ID, wire.Orphan) bool) {
+		for _, o := range orphans {
+			id, err := txnid.Parse(o.Transaction)
+			age := time.Since(time.UnixMilli(int64(id.UnixMs())))
+			if err != nil || !CoversOrphan(o.Cause) || age < -maxAhead || age >= lostcommits.RecoveryTime {
+				continue
+			}
+			if n.noteIncident(o.Service) < lostcommits.RecoveryTime && !yield(id, o) {
+				return
+			}
+		}
+	}
+}
+
+// noteIncident records that a service lists a recent orphan, and returns for how long it has kept doing so.
+func (n *Needed) noteIncident(service string) time.Duration {
+	now := time.Now()
+	current, ongoing := n.incidents[service]
+	if !ongoing {
+		current.began = now
+	}
+	current.lastSeen = now
+	if n.incidents == nil {
+		n.incidents = map[string]incident{}
+	}
+	n.incidents[service] = current
+	return now.Sub(current.began)
 }

@@ -67,3 +67,52 @@ func TestListSaysThatAChangedServerIsStillBeingCompared(t *testing.T) {
 		t.Errorf("notes = %q, want one about the server of shop", notes)
 	}
 }
+
+func TestListingCannotPauseTheCleanUpForEver(t *testing.T) {
+	now := func() uint64 { return uint64(time.Now().UnixMilli()) }
+	const year = 365 * 24 * time.Hour
+	for name, c := range map[string]struct {
+		timestamp func(began time.Time) uint64
+		want      time.Duration
+	}{
+		"one id":           {func(began time.Time) uint64 { return uint64(began.UnixMilli()) }, lostcommits.RecoveryTime},
+		"a fresh id":       {func(time.Time) uint64 { return now() }, lostcommits.RecoveryTime},
+		"a fast clock":     {func(time.Time) uint64 { return now() + txn.MaxIDAheadMs }, lostcommits.RecoveryTime},
+		"a next year's id": {func(began time.Time) uint64 { return uint64(began.Add(year).UnixMilli()) }, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				s := &Source{Services: []*txn.Service{{Name: "faulty"}, {Name: "unrelated"}}}
+				s.Transactions = func(context.Context, wire.ListQuery) (wire.TransactionPage, error) {
+					return wire.TransactionPage{}, nil
+				}
+				s.Transaction = func(_ context.Context, id string) (wire.Transaction, error) {
+					return wire.Transaction{ID: id, State: wire.TxnAborted}, nil
+				}
+				var n Needed
+				pauses := func(service string, ms uint64) bool {
+					s.Sweep.Orphans = []wire.Orphan{{Service: service, Transaction: txnid.Floor(ms).String(), Cause: wire.OrphanUnrecorded}}
+					services, _ := n.Services(t.Context(), s)
+					return services["unrelated"]
+				}
+				const step = 5 * time.Minute
+				var paused time.Duration
+				for began := time.Now(); time.Since(began) < 2*lostcommits.RecoveryTime; time.Sleep(step) {
+					if pauses("faulty", c.timestamp(began)) {
+						paused += step
+					}
+				}
+				if paused != c.want {
+					t.Errorf("the clean-up was paused for %s, want %s", paused, c.want)
+				}
+				if !pauses("another", now()) {
+					t.Error("the orphan of another service does not pause the clean-up")
+				}
+				time.Sleep(24 * time.Hour)
+				if !pauses("faulty", now()) {
+					t.Error("a later incident does not pause the clean-up")
+				}
+			})
+		})
+	}
+}
