@@ -144,7 +144,7 @@ groups:
         for: 15m
         labels: {severity: warning, finding: cleanup_held}
         annotations:
-          summary: "An old transaction keeps {{ $labels.service }} from deleting its records"
+          summary: "An old transaction or a pause keeps {{ $labels.service }} from deleting its records"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcleanupheld
 
       - alert: AssentCheckStarved

@@ -1069,7 +1069,7 @@ tests:
         exp_alerts:
           - exp_labels: {cluster: a, finding: cleanup_held, severity: warning, service: bank}
             exp_annotations:
-              summary: "An old transaction keeps bank from deleting its records"
+              summary: "An old transaction or a pause keeps bank from deleting its records"
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcleanupheld
       - {alertname: AssentCleanupHeld, eval_time: 16m, exp_alerts: []}
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
 )
 
 // KeyedStep lets tests find two step keys that hash to the same step number.
@@ -64,4 +65,10 @@ func (d *Driver) DescribeHome(ctx context.Context, id string) (text string) {
 func (d *Driver) LevelOf(at uint32) (level uint32) {
 	_ = d.runners[at].runAlways(context.Background(), func(sh *shard.Shard) { level = sh.State().Level() })
 	return level
+}
+
+// SetVerifiedRun records the run of a service's database server, as a search for lost commits does.
+func (d *Driver) SetVerifiedRun(ctx context.Context, service, run string) error {
+	generation := d.registry.Load().find(service).service.Generation
+	return verifierHost{d}.Record(ctx, &txn.Compared{Service: service, Generation: generation, Run: run})
 }

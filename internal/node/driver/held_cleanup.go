@@ -5,6 +5,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/node/lostcommits"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
@@ -20,11 +21,25 @@ type growth struct {
 	records int
 }
 
+func (g *growth) count() {
+	if g.records == 0 {
+		g.since = time.Now()
+	}
+	g.records++
+}
+
+func (g *growth) perSecond() float64 {
+	return float64(g.records) / max(time.Since(g.since), minGrowthWindow).Seconds()
+}
+
+func (g *growth) perDay() int { return int(g.perSecond() * (24 * time.Hour).Seconds()) }
+
 // heldCleanups tracks the services that cannot delete their old records yet, because their watermark lags behind the
-// shard's. It is reset when the Raft term changes.
+// shard's, or because package lostcommits has paused their clean-up. It is reset when the Raft term changes.
 type heldCleanups struct {
 	term      uint64
 	byService map[string]*[recordKinds]growth
+	paused    map[string]growth // by service; a pause affects all kinds of records
 }
 
 // keepsRecords reports whether a service is known to store a record of each call. Among the agents for message brokers,
@@ -42,15 +57,22 @@ func cleanupLag(st *txn.State, forgotten txnid.ID) time.Duration {
 	return time.Duration(st.Watermark()+1-forgotten.UnixMs()) * time.Millisecond
 }
 
-// countGrowth counts the record that call c adds at service v, if an old transaction is blocking the service's
-// clean-up. Otherwise it resets the count. forgotten is the id below which the service may delete its records.
+// countGrowth counts the record that call c adds at service v, if an old transaction or a pause is blocking the
+// service's clean-up. Otherwise it resets the count. forgotten is the id below which the service may delete its records.
 func (r *runner) countGrowth(v *txn.Service, c *shard.Call, forgotten txnid.ID) {
 	if c.Failures > 0 || c.Phase != shard.PhasePrepare && c.Phase != shard.PhaseDo {
 		return // only the first attempt of a prepare or an action adds a record at the service
 	}
 	held := &r.heldCleanups
 	if held.term != c.Term {
-		*held = heldCleanups{term: c.Term, byService: map[string]*[recordKinds]growth{}}
+		*held = heldCleanups{term: c.Term, byService: map[string]*[recordKinds]growth{}, paused: map[string]growth{}}
+	}
+	if lostcommits.StopsCleanup(v.Verification.Run) {
+		g := held.paused[v.Name]
+		g.count()
+		held.paused[v.Name] = g
+	} else {
+		delete(held.paused, v.Name)
 	}
 	kinds := held.byService[v.Name]
 	if w := r.sh.State().Watermark(); w == 0 || forgotten.UnixMs() > w || !keepsRecords(v) {
@@ -63,20 +85,38 @@ func (r *runner) countGrowth(v *txn.Service, c *shard.Call, forgotten txnid.ID) 
 		kinds = new([recordKinds]growth)
 		held.byService[v.Name] = kinds
 	}
-	g := &kinds[recordsOf(c)]
-	if g.records == 0 {
-		g.since = time.Now()
-	}
-	g.records++
+	kinds[recordsOf(c)].count()
 }
 
 // heldCleanup reports what keeps a service from deleting its old records of this shard, and estimates how
 // many records have piled up. It must run on the shard's loop.
-func (r *runner) heldCleanup(service string) (out wire.HeldCleanup) {
-	st := r.sh.State()
-	kinds := r.heldCleanups.byService[service]
+func (r *runner) heldCleanup(service string) wire.HeldCleanup {
 	e := r.d.registry.Load().find(service)
-	if kinds == nil || e == nil || r.heldCleanups.term != st.Term() {
+	if e == nil || r.heldCleanups.term != r.sh.State().Term() {
+		return wire.HeldCleanup{}
+	}
+	paused, lagging := r.pausedCleanup(e.service), r.laggingCleanup(e.service)
+	if paused.Lag > lagging.Lag { // the two keep the same records, so their counts must not be added
+		return paused
+	}
+	return lagging
+}
+
+// pausedCleanup reports a pause as a hold that waits at the service itself, and names no transaction.
+func (r *runner) pausedCleanup(v *txn.Service) wire.HeldCleanup {
+	g := r.heldCleanups.paused[v.Name]
+	if g.records == 0 || !lostcommits.StopsCleanup(v.Verification.Run) {
+		delete(r.heldCleanups.paused, v.Name)
+		return wire.HeldCleanup{}
+	}
+	return wire.HeldCleanup{WaitsAt: v.Name, Lag: time.Since(g.since), Records: g.records, RecordsPerDay: g.perDay()}
+}
+
+// laggingCleanup reports what holds a service's watermark back.
+func (r *runner) laggingCleanup(v *txn.Service) (out wire.HeldCleanup) {
+	st, service := r.sh.State(), v.Name
+	kinds := r.heldCleanups.byService[service]
+	if kinds == nil {
 		return out
 	}
 	for kind := range recordKinds {
@@ -88,12 +128,11 @@ func (r *runner) heldCleanup(service string) (out wire.HeldCleanup) {
 		if kind == ofBranches {
 			own = st.ForgottenBelowAt(service)
 		}
-		held := r.cleanupHolder(r.forgottenBelow(e.service, kind, own))
+		held := r.cleanupHolder(r.forgottenBelow(v, kind, own))
 		if held.Lag == 0 {
 			continue
 		}
-		perSecond := float64(g.records) / max(time.Since(g.since), minGrowthWindow).Seconds()
-		held.Records, held.RecordsPerDay = int(perSecond*held.Lag.Seconds()), int(perSecond*(24*time.Hour).Seconds())
+		held.Records, held.RecordsPerDay = int(g.perSecond()*held.Lag.Seconds()), g.perDay()
 		out.Add(held)
 	}
 	return out

@@ -52,8 +52,8 @@ var (
 		"1 while the service's limit on open branches stalls transactions, or has made ten give up in the last minute; else 0.")
 
 	descCleanupAge = serviceDesc("cleanup_held_seconds",
-		"How far an old transaction holds the service's watermark behind its shard's; 0 if none does.")
-	descCleanupRecords = serviceDesc("cleanup_held_records", "Estimated records that the service keeps because its watermark is held.")
+		"How far an old transaction holds the service's watermark behind its shard's, or how long its clean-up has been paused; else 0.")
+	descCleanupRecords = serviceDesc("cleanup_held_records", "Estimated records that the service keeps because its clean-up is held.")
 
 	descPending = prometheus.NewDesc("assent_service_operations_pending",
 		"1 while the latest version of the service's declared operations has not taken full effect, else 0.", []string{"service"}, nil)

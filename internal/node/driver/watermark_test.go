@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/test/support/testkit"
@@ -83,4 +84,26 @@ func TestOwnWatermarkWaitsOnlyForItsOwnWork(t *testing.T) {
 		submit("own", "released")
 		return held("own").Lag+held("released").Lag == 0
 	})
+}
+
+// The service has no status URL, so no search for lost commits changes its run.
+func TestPausedCleanupIsReportedAsHeld(t *testing.T) {
+	s := start(t, func(*shard.Config) {})
+	srv := httptest.NewServer(&teller{})
+	t.Cleanup(srv.Close)
+	spec := wire.ServiceSpec{Name: "bank", Identity: "1", PrepareURL: srv.URL, CommitURL: srv.URL, RollbackURL: srv.URL}
+	testkit.Value(s.driver.PutService(t.Context(), spec))(t)
+	for _, c := range []struct {
+		run     string
+		records int // after two more transactions
+	}{{"run", 0}, {"paused-run", 2}, {txn.NoRun, 4}, {"run", 0}, {"paused-run", 2}} {
+		testkit.NoError(t, s.driver.SetVerifiedRun(t.Context(), "bank", c.run))
+		for range 2 {
+			s.submit(wire.Submission{Operations: []wire.Operation{op("bank", "k")}})
+		}
+		held := testkit.Value(s.driver.OpenAt(t.Context(), 0, []string{"bank"}))(t)[0].Health.Cleanup
+		if paused := held.Lag > 0 && held.WaitsAt == "bank" && held.RecordsPerDay > 0; paused != (c.records > 0) || held.Records != c.records {
+			t.Errorf("with the run %q, the held clean-up is %+v, want %d records", c.run, held, c.records)
+		}
+	}
 }

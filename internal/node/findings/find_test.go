@@ -286,6 +286,9 @@ var cases = []struct {
 	{"a shard holds a clean-up", "notice cleanup_held a", "Shard 2 has held back", func(w *world) {
 		w.a.Health.Cleanup = wire.HeldCleanup{Shard: 2, Lag: time.Hour, Records: 10, RecordsPerDay: 240}
 	}},
+	{"a clean-up is paused", "notice cleanup_held a", "The clean-up of a has been paused", func(w *world) {
+		w.a.Health.Cleanup = wire.HeldCleanup{WaitsAt: "a", Lag: time.Hour, Records: 10, RecordsPerDay: 240}
+	}},
 	{"a held clean-up has grown", "warning cleanup_held a", "12000000 a day", func(w *world) {
 		w.a.Health.Cleanup = wire.HeldCleanup{Transaction: "t1", Lag: time.Hour, Records: manyHeldRecords, RecordsPerDay: 12_000_000}
 	}},

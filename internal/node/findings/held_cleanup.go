@@ -18,7 +18,7 @@ const (
 )
 
 // cleanupsHeld reports the services that cannot delete old records, because an older transaction may still call them.
-// In a grown cluster, the cause may also be a whole shard.
+// In a grown cluster, the cause may also be a whole shard. A hold that names a service but no transaction is a pause.
 func (s *Snapshot) cleanupsHeld() (all []Finding) {
 	for i := range s.Services {
 		v := &s.Services[i]
@@ -36,7 +36,17 @@ func (s *Snapshot) cleanupsHeld() (all []Finding) {
 			Outlook:     "The records are deleted once that transaction's work has ended.",
 			Remedies:    heldCleanupRemedies(v),
 		}
-		if held.Transaction == "" {
+		switch {
+		case held.Transaction != "":
+		case held.WaitsAt != "":
+			f.Cause = fmt.Sprintf("The clean-up of %s has been paused for %s, because its records may prove how a transaction has ended",
+				v.Name, FormatDuration(held.Lag))
+			f.Outlook = "It resumes once the recovery list no longer needs those records, or after seven days."
+			f.Remedies = []Remedy{followRecoveryList, {
+				Case: "The list is empty", Command: "assent service verify " + v.Name,
+				Advice: "The clean-up also waits until Assent has verified a changed database server. Find out what prevents that.",
+			}}
+		default:
 			f.Cause = fmt.Sprintf("Shard %d has held back the clean-up of %s for %s", held.Shard, v.Name, FormatDuration(held.Lag))
 			f.Outlook = "The records are deleted once that shard's watermark follows the others again."
 			f.Remedies = []Remedy{showClusterRemedy("The shard's watermark stands still",

@@ -33,7 +33,8 @@ func (s *Snapshot) pausedCluster() []Finding {
 var followRecoveryList = Remedy{
 	Case: "You have not reconciled them yet", Command: "assent recovery list",
 	Advice: "List the transactions, and do what each entry says. The list then prints the command that resolves them. " +
-		"Until then, they hold back the clean-up of old records at their services, for up to seven days.",
+		"Until then, they hold back the clean-up of old records at their services, for up to seven days. " +
+		"A branch that is missing from the log holds it back at every service.",
 }
 
 // restored reports the transactions that are hazards because of a restore, regardless of how their branches

@@ -265,7 +265,7 @@ func (v *Verifier) setRunUnlessKept(ctx context.Context, service *txn.Service, r
 	if latest := v.coordinator.Service(service.Name); latest != nil && run != "" && v.holdsWatermark(latest) {
 		if stored := &latest.Verification; len(stored.Lost) > len(stored.Aborted) {
 			run = txn.NoRun // any other run would make the list Unguarded
-		} else if !stopsCleanup(run) {
+		} else if !StopsCleanup(run) {
 			run = pausedRun(run)
 		}
 	}

@@ -23,7 +23,8 @@ const pausedPrefix = "paused-"
 // it shows a later check that the server has not changed, so days of commits need no comparison.
 func pausedRun(run string) string { return pausedPrefix + evidence.RunOf(run) }
 
-func stopsCleanup(run string) bool { return run == txn.NoRun || strings.HasPrefix(run, pausedPrefix) }
+// StopsCleanup reports whether a service with this verified run deletes no old records.
+func StopsCleanup(run string) bool { return run == txn.NoRun || strings.HasPrefix(run, pausedPrefix) }
 
 // holdsWatermark reports whether a service must not delete records. Its own losses need the old watermark too, so that a server
 // which has those commits can be recognized.
@@ -55,7 +56,7 @@ func (v *Verifier) keepEvidence(ctx context.Context) {
 	defer v.keeping.Unlock()
 	kept, complete := v.coordinator.InQuestion(ctx)
 	for _, service := range v.coordinator.Services() {
-		if stored := &service.Verification; stopsCleanup(stored.Run) {
+		if stored := &service.Verification; StopsCleanup(stored.Run) {
 			kept[service.Name] = kept[service.Name] || !complete // the rest of the list may need it
 		} else if stored.Run != "" && kept[service.Name] {
 			_ = v.setRun(ctx, service, pausedRun(stored.Run), stored.Caveat) // the next round retries
