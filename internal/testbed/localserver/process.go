@@ -27,6 +27,7 @@ type Process struct {
 	Env     []string // added to this process's environment, from which Assent's own variables are removed
 	Dir     string   // the working directory
 	LogFile string   // receives the output
+	Address string   // 127.0.0.1:port, for clients; if it is set, Start checks that no other program listens there
 
 	user         *account       // nil means the current user
 	orphanSignal syscall.Signal // ends the program if this process dies, where that is supported; 0 means SIGKILL
@@ -45,14 +46,18 @@ func (p *Process) Start(ctx context.Context, ready func(context.Context) error) 
 	defer cancel()
 	name := filepath.Base(p.Command[0])
 	policy := backoff.Of(10*time.Millisecond, 100*time.Millisecond)
+	var foreign error // the program then fails to listen, and exits
 	for delay := policy.First; ; delay = policy.Next(delay) {
 		err := ready(ctx)
 		if err == nil {
-			return nil
+			if foreign = CheckListener(p.Address, p.process.Pid); foreign == nil {
+				return nil
+			}
+			err = foreign
 		}
 		select {
 		case <-p.exited:
-			return fmt.Errorf("%s %w; its log ends:\n%s", name, ErrExited, p.Log())
+			return fmt.Errorf("%s %w; its log ends:\n%s", name, errors.Join(ErrExited, foreign), p.Log())
 		case <-ctx.Done():
 			return fmt.Errorf("%s is not ready: %w: %w; its log ends:\n%s", name, ctx.Err(), err, p.Log())
 		case <-time.After(delay):

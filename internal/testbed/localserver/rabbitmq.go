@@ -61,6 +61,7 @@ func NewRabbitMQ(o Options) (*RabbitMQ, error) {
 
 	// Without a port mapper of its own, the node would start a daemon that outlives it.
 	mapper := s.Companion("epmd.log", r.Erlang("epmd"), "-port", portOf(mapperAddress), "-address", "127.0.0.1")
+	mapper.Address = mapperAddress
 	s.launch = func(ctx context.Context, ready func(context.Context) error) error {
 		if err := mapper.Start(ctx, Listening(mapperAddress)); err != nil {
 			return err

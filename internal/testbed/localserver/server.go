@@ -36,8 +36,7 @@ type Options struct {
 // Server is an instance that has been configured. The caller starts it, and must close it.
 type Server struct {
 	Process
-	Name    string // of the product, such as "MariaDB"
-	Address string // 127.0.0.1:port, for clients
+	Name string // of the product, such as "MariaDB"
 	// Init is the command that creates the data directory. It is nil once it has run, or if none is needed.
 	Init []string
 
@@ -56,8 +55,10 @@ func newServer(name string, user *account) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Server{Name: name, Address: address}
-	s.Process = Process{Dir: dir, LogFile: filepath.Join(dir, "server.log"), Env: []string{"HOME=" + dir, "TMPDIR=" + dir}, user: user}
+	s := &Server{Name: name}
+	s.Process = Process{
+		Address: address, Dir: dir, LogFile: filepath.Join(dir, "server.log"), Env: []string{"HOME=" + dir, "TMPDIR=" + dir}, user: user,
+	}
 	return s.unless(s.own(dir))
 }
 
@@ -93,7 +94,8 @@ func (s *Server) own(path string) error {
 	return os.Chown(path, int(s.user.uid), int(s.user.gid))
 }
 
-// Companion returns a process with the server's directory, environment and user. The caller starts and ends it.
+// Companion returns a process with the server's directory, environment and user. The caller starts and ends it, and
+// sets its Address if it listens.
 func (s *Server) Companion(logFile string, command ...string) *Process {
 	return &Process{Command: command, Env: s.Env, Dir: s.Dir, LogFile: s.Path(logFile), user: s.user}
 }

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/testbed/freeport"
+	"github.com/assent-tx/assent/internal/testbed/localserver"
 )
 
 // Process is one coordinator node. Its data directory and addresses stay the same across restarts.
@@ -139,17 +140,20 @@ func (p *Process) Launch(env ...string) error {
 // ErrExited means that the process exited while the caller was waiting for it.
 var ErrExited = errors.New("the coordinator ended instead of serving")
 
-// Ready waits until /readyz succeeds.
+// Ready waits until /readyz succeeds, and the response comes from this process.
 func (p *Process) Ready(ctx context.Context) error {
+	var foreign error // the process then fails to listen, and exits
 	for {
 		if _, err := p.Get(ctx, "/readyz"); err == nil {
-			return nil
+			if foreign = localserver.CheckListener(p.http, p.Pid()); foreign == nil {
+				return nil
+			}
 		}
 		select {
 		case <-p.exited:
-			return fmt.Errorf("%w; its log ends:\n%s", ErrExited, p.logTail())
+			return fmt.Errorf("%w; its log ends:\n%s", errors.Join(ErrExited, foreign), p.logTail())
 		case <-ctx.Done():
-			return fmt.Errorf("the coordinator is not ready: %w; its log ends:\n%s", ctx.Err(), p.logTail())
+			return fmt.Errorf("the coordinator is not ready: %w; its log ends:\n%s", errors.Join(ctx.Err(), foreign), p.logTail())
 		case <-time.After(5 * time.Millisecond):
 		}
 	}
