@@ -104,6 +104,8 @@ func (p *Participant) do(ctx context.Context, c *Call) (backend.Vote, error) {
 	})
 }
 
+var errResultTooLarge = errors.New("the action has succeeded, but its result is too large")
+
 // perform runs Do.
 func (a *Action) perform(ctx context.Context, tx *sql.Tx, c *Call) ([]json.RawMessage, error) {
 	ctx, err := ContextWithTransaction(ctx, c.Transaction)
@@ -112,7 +114,8 @@ func (a *Action) perform(ctx context.Context, tx *sql.Tx, c *Call) ([]json.RawMe
 	}
 	result, err := a.Do(ctx, tx, c.Operations[0])
 	if err == nil && c.mayRefuse() && len(result) > maxResultsBytes {
-		return nil, No(fmt.Sprintf("the result of the action has %d bytes, more than the limit of %d", len(result), maxResultsBytes))
+		no := No(fmt.Sprintf("the result of the action has %d bytes, more than the limit of %d", len(result), maxResultsBytes))
+		return nil, errors.Join(errResultTooLarge, no)
 	}
 	return []json.RawMessage{result}, err
 }

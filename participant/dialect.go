@@ -123,7 +123,8 @@ func PostgreSQLPrepared() Dialect {
 // session's user-level locks, or run statements that commit implicitly, such as DDL and LOCK TABLES.
 //
 // These servers cannot reject a commit outside an XA transaction. If a Handler or an action commits, explicitly
-// or implicitly, its work so far persists and counts as a success, even if it then returns an error.
+// or implicitly, its work so far persists. A procedure with START TRANSACTION does that. An error created by No still
+// refuses. After any other error or a crash, the work counts as done and is not run again; such an error is logged.
 func MySQL() Dialect { return Dialect{spec: mysql.Dialect(), connect: mysql.Connect} }
 
 // MySQLPrepared returns the dialect for MySQL 8.4 or later and MariaDB 10.11 or later, for a service that

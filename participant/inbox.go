@@ -44,6 +44,8 @@ type Inbox struct {
 	db      *localtx.DB
 	stop    context.CancelFunc
 	stopped chan struct{}
+
+	mayCommitEarly bool // the database cannot keep a handler from committing; see backend.EarlyCommitter
 }
 
 // ErrNoMessageID is returned for an empty message id. Without an id, a duplicate cannot be recognized.
@@ -73,6 +75,7 @@ func NewInbox(ctx context.Context, cfg InboxConfig) (*Inbox, error) {
 		return nil, fmt.Errorf("participant: %w", err)
 	}
 	in := &Inbox{cfg: cfg, queries: b.Dialect.Inbox, db: b.DB, stopped: make(chan struct{})}
+	_, in.mayCommitEarly = b.Driver.(backend.EarlyCommitter)
 	if err := b.CreateTables(ctx, in.queries.Schema); err != nil {
 		return nil, fmt.Errorf("participant: create the inbox's table: %w", err)
 	}
@@ -133,6 +136,9 @@ func (in *Inbox) Handle(ctx context.Context, id string, handler func(ctx context
 			return false, err
 		}
 		if err := handler(ctx, tx); err != nil {
+			if in.mayCommitEarly && in.hasCommitted(ctx, tx, id) {
+				in.cfg.Logger.Error(backend.UncertainOutcome, "consumer", in.cfg.Consumer, "message", id)
+			}
 			return false, err
 		}
 		if _, err := tx.ExecContext(ctx, after); err != nil {
@@ -141,6 +147,16 @@ func (in *Inbox) Handle(ctx context.Context, id string, handler func(ctx context
 		return true, nil
 	})
 	return ran && err == nil, err
+}
+
+// hasCommitted reports whether the handler has ended tx, and the id is recorded nevertheless. After a deadlock, a concurrent
+// duplicate may have recorded it, so this is not certain enough to delete the id.
+func (in *Inbox) hasCommitted(ctx context.Context, tx *sql.Tx, id string) bool {
+	if _, err := tx.ExecContext(ctx, `RELEASE SAVEPOINT `+inboxSavepoint); err == nil {
+		return false
+	}
+	isNew, err := in.Record(ctx, tx, id) // the caller rolls this back
+	return err == nil && !isNew
 }
 
 // Record is like Handle, for a transaction that the caller begins and commits, such as one for a batch of messages. It

@@ -64,12 +64,12 @@ func (p *Participant) workOpen(ctx context.Context, c *Call, b *openBranch) (v b
 	defer cancel()
 	whole := *c
 	whole.Operations = append(slices.Clip(b.operations), c.Operations...)
-	v, discard, err = p.vote(work, b.tx.SQL, &whole)
+	call := whole.as(outcome.Prepare)
+	call.Stamp = b.seen
+	v, discard, err = p.vote(work, b.tx.SQL, &whole, call)
 	if err != nil || discard {
 		return v, discard, err
 	}
-	call := whole.as(outcome.Prepare)
-	call.Stamp = b.seen
 	commit, err := p.branches.Conclude(work, b.tx.SQL, call, p.branches.Conclusion(call, v, b.localID, true))
 	if err == nil && commit {
 		err = b.tx.Commit(work)

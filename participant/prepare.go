@@ -104,7 +104,7 @@ func (p *Participant) workOrRefuse(ctx context.Context, c *Call, call *backend.C
 		if err := t.BeginWork(ctx, tx, call); err != nil {
 			return false, err
 		}
-		v, discard, err = p.vote(ctx, tx, c)
+		v, discard, err = p.vote(ctx, tx, c, call)
 		if err != nil || discard {
 			return false, err
 		}
@@ -125,10 +125,16 @@ func (p *Participant) workOrRefuse(ctx context.Context, c *Call, call *backend.C
 }
 
 // vote runs the service's Prepare. If discard is set, the caller must roll the work back and then record the vote.
-func (p *Participant) vote(ctx context.Context, tx *sql.Tx, c *Call) (v backend.Vote, discard bool, err error) {
+func (p *Participant) vote(ctx context.Context, tx *sql.Tx, c *Call, call *backend.Call) (v backend.Vote, discard bool, err error) {
 	var results []json.RawMessage
-	err = p.tableOf(c).RunWork(ctx, tx, func() (err error) {
-		results, err = p.handle(ctx, tx, c)
+	_ = p.tableOf(c).WatchWork(ctx, tx, call, func() error { // err has the work's error
+		err = p.tableOf(c).RunWork(ctx, tx, func() (err error) {
+			results, err = p.handle(ctx, tx, c)
+			return err
+		})
+		if errors.Is(err, ReadOnly) { // a vote, and not a failure
+			return nil
+		}
 		return err
 	})
 	if err == nil {
@@ -199,11 +205,28 @@ func (p *Participant) handle(ctx context.Context, tx *sql.Tx, c *Call) ([]json.R
 		}
 		b.Executed = 0
 		if err := p.cfg.Handler.Commit(ctx, tx, b); err != nil {
-			// Not wrapped, so that an error from Commit is never taken for a vote.
-			return nil, fmt.Errorf("commit of a one-phase branch: %s", err.Error())
+			return nil, &onePhaseCommitError{err}
 		}
 	}
 	return results, err
+}
+
+// onePhaseCommitError does not wrap its cause, so that an error from Commit is never taken for a vote.
+type onePhaseCommitError struct{ cause error }
+
+func (e *onePhaseCommitError) Error() string {
+	return "commit of a one-phase branch: " + e.cause.Error()
+}
+
+// refusalIn implements backend.Config.RefusalIn. It ignores this package's own refusal of work that has succeeded.
+func refusalIn(err error) (no backend.Vote, refused bool) {
+	if commit, ok := errors.AsType[*onePhaseCommitError](err); ok {
+		err = commit.cause
+	}
+	if r, ok := errors.AsType[*refusalError](err); ok && !errors.Is(err, errResultTooLarge) {
+		return r.vote(err), true
+	}
+	return no, false
 }
 
 // orNull returns result, or JSON null if it is empty.

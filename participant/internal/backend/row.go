@@ -118,6 +118,11 @@ func (b *Backend) revisit(ctx context.Context, tx *sql.Tx, c *Call) (Step, error
 	if err != nil || r.State == outcome.None { // the transaction that wrote the row rolled back
 		return Step{}, cmp.Or(err, store.ErrRaced)
 	}
+	if c.Kind != outcome.Mark && c.Kind != outcome.Check { // these have no work, and Mark is not retried
+		if err := b.checkWritten(ctx, tx, c); err != nil {
+			return Step{}, err
+		}
+	}
 	return b.update(ctx, tx, c, r)
 }
 
@@ -161,7 +166,7 @@ func (b *Backend) Record(ctx context.Context, c *Call) (Vote, error) {
 func (b *Backend) Visit(ctx context.Context, c *Call) (step Step, err error) {
 	err = b.DB.Transact(ctx, b.Bookkeeping, func(tx *sql.Tx) (_ bool, err error) {
 		step, err = b.revisit(ctx, tx, c)
-		if errors.Is(err, store.ErrRaced) { // there is no row
+		if errors.Is(err, store.ErrRaced) && !errors.Is(err, errBeingWritten) { // there is no row
 			return false, nil
 		}
 		return true, err
@@ -183,6 +188,11 @@ func (b *Backend) endRow(ctx context.Context, tx *sql.Tx, c *Call, work EndFunc)
 		call.Term = cmp.Or(c.Term, r.Term) // the calls of an agent's sweep and commands have no term
 	}
 	if r.State != outcome.None {
+		if c.Kind != outcome.Commit || r.State != outcome.Prepared { // a commit follows a yes vote, so the prepare has ended
+			if err := b.checkWritten(ctx, tx, c); err != nil {
+				return "", false, err
+			}
+		}
 		step, err := b.update(ctx, tx, &call, r)
 		c.Durable = call.Durable
 		if err == nil && step.Work {
@@ -217,13 +227,14 @@ func (b *Backend) Status(ctx context.Context, c *Call) (string, error) {
 	// Read the row only after looking for the prepared transaction. A branch moves from the list of prepared
 	// transactions to a visible row, and never back.
 	var r *store.Row
-	err := b.DB.OnPrimary(ctx, func(conn *sql.Conn) (err error) {
+	read := func(conn *sql.Conn) (err error) {
 		if err := b.CheckComplete(ctx, conn); err != nil {
 			return err
 		}
-		r, err = store.ReadRow(ctx, conn, b.Queries.Read, c.BranchKey)
+		r, err = b.readFinalRow(ctx, conn, c)
 		return err
-	})
+	}
+	err := b.DB.Retry(ctx, b.Bookkeeping.MaxAttempts, func() error { return b.DB.OnPrimary(ctx, read) })
 	if err == nil && r.State != outcome.None {
 		// A commit whose wait for the standbys was canceled is visible before the standbys have it.
 		err = b.Confirm(ctx, c, r.State)

@@ -42,6 +42,7 @@ func (m *Server) beginner(current func() guards) localtx.BeginFunc {
 		if err != nil {
 			return nil, err
 		}
+		m.running.Store(t.SQL, t)
 		return t.local(ctx, true)
 	}
 }
