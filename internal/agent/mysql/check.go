@@ -83,6 +83,7 @@ func (s *Settings) CheckOperations(ctx context.Context, log *slog.Logger) (repor
 	for table := range d.worker.engines.keyless.Range {
 		report.Problems = append(report.Problems, fmt.Sprintf("table %s has no primary key", table))
 	}
+	report.Suspicions = append(report.Suspicions, s.suspectRowCounts(ctx, d)...)
 	if d.cannotCreateTables(ctx) {
 		report.Warnings = append(report.Warnings, "the agent's tables are missing, and this account may not create them: "+grantAdvice)
 	}

@@ -29,11 +29,12 @@ type dsn struct {
 	network, address string
 	database         string
 
-	tls       tlsMode
-	cleartext bool // the account's authentication plugin needs the password itself
-	collation string
-	timeout   time.Duration
-	variables map[string]string // session variables, with their values as SQL
+	tls         tlsMode
+	cleartext   bool // the account's authentication plugin needs the password itself
+	collation   string
+	changedRows string // the ignored parameter that asks for counts of changed rows, if any
+	timeout     time.Duration
+	variables   map[string]string // session variables, with their values as SQL
 }
 
 var (
@@ -148,11 +149,11 @@ func (d *dsn) readGoForm(parts []string, escaped bool) (url.Values, error) {
 var ignoredParameters = strings.Fields(`
 	allowallfiles allowmultiqueries allownativepasswords allowpublickeyretrieval autocommit autoreconnect cacheprepstmts
 	cacheresultsetmetadata cacheserverconfiguration characterencoding charactersetresults charset checkconnliveness
-	clientfoundrows columnswithalias compress connectionattributes connectionlimit connectiontimezone createdatabaseifnotexist
+	columnswithalias compress connectionattributes connectionlimit connectiontimezone createdatabaseifnotexist
 	elidesetautocommits encoding interpolateparams loc maintaintimestats maxallowedpacket maxreconnects multistatements
 	parsetime permitmysqlscheme pool pooltimeout prepstmtcachesize prepstmtcachesqllimit readtimeout reconnect rejectreadonly
 	rewritebatchedstatements servertimezone sockettimeout tcpkeepalive timetruncate timezone tinyint1isbit tinyint1isbool
-	useaffectedrows usecompression usejdbccomplianttimezoneshift uselegacydatetimecode uselocalsessionstate useserverprepstmts
+	usecompression usejdbccomplianttimezoneshift uselegacydatetimecode uselocalsessionstate useserverprepstmts
 	useunicode writetimeout zerodatetimebehavior`)
 
 // readParameters applies a DSN's parameters. Clients spell the same one as sslMode, ssl-mode or ssl_mode.
@@ -174,6 +175,10 @@ func (d *dsn) readParameters(parameters url.Values) error {
 			err = errors.New("the DSN names a certificate file: use --dsn-ca, --dsn-cert and --dsn-key instead")
 		case "allowcleartextpasswords":
 			d.cleartext = isTrue(value)
+		case "useaffectedrows", "clientfoundrows": // opposites
+			if isTrue(value) == (key == "useaffectedrows") {
+				d.changedRows = name
+			}
 		case "collation", "connectioncollation":
 			if strings.HasPrefix(value, "utf8mb4_") && plainValue.MatchString(value) { // sessions always use that character set
 				d.collation = value

@@ -23,7 +23,8 @@ func TestParserRejectsUnsafeStatements(t *testing.T) {
 	for want, statements := range map[string][]string{
 		"begins and ends the transaction": {"COMMIT", "xa end 'a'", "/* a */ -- b\n# c\n rollback", "(BEGIN)", "SAVEPOINT a", "START TRANSACTION"},
 		"cannot be part of a transaction": {"TRUNCATE a", "CREATE TEMPORARY TABLE a (b int)", "LOCK TABLES a WRITE"},
-		"must begin with SELECT":          {"SET autocommit = 1", "CALL p()", "DO 1", "LOAD DATA INFILE 'a' INTO TABLE b", "USE other", "HGET a b", "SET STATEMENT a=1 FOR SELECT 1", "`SELECT` 1"},
+		"must begin with SELECT":          {"SET autocommit = 1", "DO 1", "LOAD DATA INFILE 'a' INTO TABLE b", "USE other", "HGET a b", "SET STATEMENT a=1 FOR SELECT 1", "`SELECT` 1"},
+		"put its statements in":           {"CALL p()", "call bank.debit(1)"},
 		"contains no statement":           {"-- SELECT 1", "# a\rSELECT 1", ";"},
 		"several statements":              {"SELECT 1; COMMIT", "SELECT 1 --x; COMMIT", `SELECT 'a\\'; COMMIT`, "SELECT 1 /* /* */ ; COMMIT /* */", "SELECT `a\\`; COMMIT"},
 		"executable comments":             {"/*! XA END 'a' */", "SELECT 1 /*!50000 INTO OUTFILE 'a' */", "SELECT 1 /*M! , 2 */"},

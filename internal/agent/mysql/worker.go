@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	gomysql "github.com/go-sql-driver/mysql"
@@ -30,6 +31,8 @@ type worker struct {
 	metrics      sqlagent.Metrics
 	irreversible prometheus.Counter
 	log          *slog.Logger
+
+	warnedOfUpsertCount atomic.Bool
 }
 
 var _ interface {
@@ -172,6 +175,7 @@ func (w *worker) reportIrreversible(logArgs ...any) error {
 // lookUp reads what the statements need from the catalog: the engines of their tables, and the types of the columns
 // that get a time with a zone.
 func (w *worker) lookUp(ctx context.Context, s *session, operations []*operation) error {
+	w.warnOfUpsertCount(operations)
 	for _, op := range operations {
 		for i := range op.statements {
 			st := &op.statements[i]

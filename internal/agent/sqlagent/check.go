@@ -129,6 +129,22 @@ func (s *Sessions) StatementTexts(dialect Dialect) (map[string][]string, error) 
 	return texts, err
 }
 
+// HandWrittenTexts returns the SQL of each operation that does not consist of declared changes, in all its phases. It returns
+// none if there is no file.
+func (s *Sessions) HandWrittenTexts(dialect Dialect) (map[string][]string, error) {
+	texts := map[string][]string{}
+	if s.Operations == "" {
+		return texts, nil
+	}
+	file, err := s.readFile(dialect)
+	for name, t := range file.operations.handWritten() { // order does not matter: the result is a map
+		for _, statement := range t.allStatements {
+			texts[name] = append(texts[name], statement.SQL)
+		}
+	}
+	return texts, err
+}
+
 // fileCheck is the part of --check that looks at what statements do.
 type fileCheck struct {
 	Examples     ExampleRunner
