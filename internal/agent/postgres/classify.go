@@ -20,7 +20,7 @@ func transactionControl(sql string) string {
 		}
 		return keyword
 	case "BEGIN", "START", "COMMIT", "END", "ROLLBACK", "ABORT", "SAVEPOINT", "RELEASE", "PREPARE", "EXECUTE", "DEALLOCATE",
-		"RESET", "DISCARD", "LISTEN", "UNLISTEN", "NOTIFY", "DECLARE", "FETCH", "MOVE", "CLOSE", "COPY", "VACUUM", "DO", "CALL":
+		"RESET", "DISCARD", "LISTEN", "UNLISTEN", "NOTIFY", "DECLARE", "FETCH", "MOVE", "CLOSE", "COPY", "VACUUM", "DO":
 		return keyword
 	}
 	return ""

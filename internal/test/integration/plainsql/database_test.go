@@ -157,7 +157,7 @@ func (db *database) plainly(t *testing.T, statements []string, commits bool) res
 	return r
 }
 
-var returnsRows = regexp.MustCompile(`^(SELECT|TABLE|EXPLAIN)|\) SELECT \w+ FROM \w+$| RETURNING \w+$`)
+var returnsRows = regexp.MustCompile(`^(SELECT|TABLE|EXPLAIN)|\) SELECT \w+ FROM \w+$| RETURNING \w+$|^CALL .*, NULL\)$`)
 
 func runStatements(ctx context.Context, tx *sql.Tx, statements []string) (r result, _ error) {
 	for _, statement := range statements {

@@ -9,6 +9,10 @@ func plpgsql(name, returns, body string) string {
 	return "CREATE FUNCTION " + name + "() RETURNS " + returns + " LANGUAGE plpgsql AS $$ BEGIN " + body + "; END $$;"
 }
 
+func procedure(signature, body string) string {
+	return "CREATE PROCEDURE " + signature + " LANGUAGE plpgsql AS $$ BEGIN " + body + "; END $$;"
+}
+
 // withTrigger returns the definition of a table with the column n, and of a trigger for its rows.
 func withTrigger(table, event, body string) string {
 	return "CREATE TABLE " + table + " (n int);" + plpgsql("on_"+table, "trigger", body) +
@@ -99,6 +103,30 @@ var postgresCases = []*sqlCase{
 		name: "a DO INSTEAD rule", sql: list("DELETE FROM soft WHERE id = 1"),
 		schema: `CREATE VIEW soft AS TABLE account;
 			CREATE RULE r AS ON DELETE TO soft DO INSTEAD UPDATE account SET n = 0 WHERE id = OLD.id RETURNING account.*`,
+	},
+
+	// Procedures
+	{name: "CALL", sql: list("CALL credits()", balance), schema: procedure("credits()", credit)},
+	{
+		name: "CALL with an argument and a result", sql: list("CALL credits_some($1, NULL)"), args: []any{7}, plain: "CALL credits_some(7, NULL)",
+		schema: procedure("credits_some(amount int, INOUT total int)", "UPDATE account SET n = n + amount WHERE id = 1 RETURNING n INTO total"),
+	},
+	{
+		name: "CALL of a procedure that commits", sql: list("CALL commits()"), fails: "invalid transaction termination",
+		schema: procedure("commits()", credit+"; COMMIT"),
+	},
+	{
+		name: "CALL of a procedure that rolls back", sql: list(credit, "CALL rolls_back()"), fails: "invalid transaction termination",
+		schema: procedure("rolls_back()", "ROLLBACK"),
+	},
+	{
+		name: "CALL of a procedure that changes a setting", sql: list("INSERT INTO log VALUES (1)", "CALL wanders()"), twice: true,
+		only: outside(triggered, own), tables: "wandered.log",
+		schema: "CREATE SCHEMA wandered; CREATE TABLE wandered.log (LIKE log);" + procedure("wanders()", "SET search_path = wandered, public"),
+	},
+	{
+		name: "CALL with a handler and a long lock", sql: list("CALL credits_or_not()"), lock: lockedThroughout, except: except(timesOut),
+		schema: procedure("credits_or_not()", credit+"; EXCEPTION WHEN OTHERS THEN NULL"),
 	},
 
 	// Queries that write, or that could
