@@ -44,7 +44,8 @@ type Config struct {
 	// service's prepare timeout. The default is 2s. SQLite uses the driver's busy timeout instead.
 	//
 	// A PostgreSQL function with EXCEPTION WHEN OTHERS could catch this timeout and skip its write. In a database that has
-	// such a function, the work's lock waits therefore last until StatementTimeout, or until its context ends.
+	// such a function, the participant therefore cancels the waiting statement instead, through another connection of DB.
+	// The work then sees SQLSTATE 57014, and cannot raise the timeout itself.
 	LockTimeout time.Duration
 	// StatementTimeout bounds each statement of the work on PostgreSQL and MariaDB, and each SELECT on
 	// MySQL. The default is the session's setting.

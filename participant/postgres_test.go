@@ -42,6 +42,7 @@ func TestPostgreSQLSuiteOnASharedServer(t *testing.T) {
 		{"the listing names cluster and age", postgresListing},
 		{"lock waits time out", lockWaits},
 		{"functions cannot swallow lock timeouts", functionsCannotSwallowLockTimeouts},
+		{"lock waits end beside a handler", lockWaitsEndBesideAHandler},
 		{"a mark keeps the lock timeout", markKeepsTheLockTimeout},
 		{"a duplicate writes back no older state", olderState},
 		{"a forgotten row is deleted after a snapshot", forgottenBehindSnapshot},

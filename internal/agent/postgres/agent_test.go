@@ -66,6 +66,9 @@ func TestAgentSuiteOnASharedServer(t *testing.T) {
 		"the fast path restores settings": fastPathRestoresSettings, "the fast path keeps checks deferred": fastPathKeepsChecksDeferred,
 		"functions are hidden": functionsAreHidden, "a deferred trigger times out behind a pooler": deferredTriggerTimesOutBehindPooler,
 
+		"an unused handler keeps the vote": unusedHandlerKeepsTheVote, "lock waits end in a full pool": lockWaitsEndInAFullPool,
+		"the watcher cancels as the login role": watcherCancelsAsTheLoginRole, "the watcher may not cancel": watcherMayNotCancel,
+
 		"a deferred trigger times out after many statements": deferredTriggerTimesOutAfterManyStatements,
 		"a deferred trigger ends with its branch":            deferredTriggerEndsWithItsBranch,
 		"unchanged functions are not searched":               unchangedFunctionsAreNotSearched,

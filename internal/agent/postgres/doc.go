@@ -29,5 +29,5 @@
 // and checks the latter (local_commit.go).
 //
 // All paths keep their state in session_state.go. After the user's statements, reset.go cleans up a direct connection, and
-// shared_session.go one through a pooler.
+// shared_session.go one through a pooler. If a function could catch a lock timeout, lock_waits.go ends their lock waits.
 package postgres

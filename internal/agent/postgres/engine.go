@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
+	"github.com/assent-tx/assent/internal/sdk/pghandler"
 )
 
 // engine implements sqlagent.Engine.
@@ -30,29 +31,23 @@ func (e *engine) Tables(ctx context.Context, s *sqlagent.Statement) ([]sqlagent.
 	return e.tables(ctx, s)
 }
 
-const (
-	// optionalLockWait is how long an optional rehearsal waits for a lock. Other calls for the same keys wait just as long.
-	optionalLockWait = 100 * time.Millisecond
-	// optionalStatementWait replaces optionalLockWait if a function could catch a lock timeout. It is longer, because it
-	// also abandons a rehearsal that is merely slow.
-	optionalStatementWait = 400 * time.Millisecond
-)
+// optionalLockWait is how long an optional rehearsal waits for a lock. Other calls for the same keys wait just as long.
+const optionalLockWait = 100 * time.Millisecond
 
-// freshSettings returns the statements for a step that resets the settings. The end of the rehearsal undoes them.
-func (e *engine) freshSettings(step sqlagent.Step, reset string, facts schemaFacts) string {
-	lock, statement := e.lockTimeout, e.statementTimeout
-	switch {
-	case step.Optional && facts.noHandlers:
-		lock = min(lock, optionalLockWait, statement/2)
-	case step.Optional:
-		statement = min(statement, optionalStatementWait)
+// freshSettings returns the statements for a step that resets the settings. The end of the rehearsal undoes them. If they
+// lift the lock timeout, freshSettings also returns the watch that takes its place.
+func (e *engine) freshSettings(step *sqlagent.Step, reset string, facts schemaFacts) (statements string, watch *pghandler.Watch) {
+	wait := e.lockTimeout
+	if step.Optional {
+		wait = min(wait, optionalLockWait, e.statementTimeout/2)
 	}
-	lockMs := max(lock.Milliseconds(), 1)
+	limitWaits := fmt.Sprintf(`SET LOCAL lock_timeout = %d`, max(wait.Milliseconds(), 1))
 	if !facts.noHandlers {
-		lockMs = 0
+		key := pghandler.KeyOf(step) // not that of the transaction, so that the watch has no effect after the rehearsal
+		limitWaits, watch = key.Unlimit(), e.worker.Watcher.Watch(key, wait)
 	}
-	timeouts := fmt.Sprintf(`SET LOCAL lock_timeout = %d; SET LOCAL statement_timeout = %d`, lockMs, max(statement.Milliseconds(), 1))
-	return strings.Join(slices.Concat([]string{reset}, facts.modesAfter(step), []string{timeouts}), "; ")
+	limitStatements := fmt.Sprintf(`SET LOCAL statement_timeout = %d`, max(e.statementTimeout.Milliseconds(), 1))
+	return strings.Join(slices.Concat([]string{reset}, facts.modesAfter(*step), []string{limitWaits, limitStatements}), "; "), watch
 }
 
 // MayDefer implements sqlagent.Engine.
@@ -65,10 +60,10 @@ const endWork = checkConstraints + "; " + deferConstraints + "; " + discardTempo
 // RunAlone implements sqlagent.Engine.
 func (e *engine) RunAlone(ctx context.Context, tx *sql.Tx, locks sqlagent.KeyLocks, steps []sqlagent.Step) ([]sqlagent.Result, error) {
 	results := make([]sqlagent.Result, len(steps))
-	var facts schemaFacts
+	var watch *pghandler.Watch
 	err := onCleanSession(ctx, tx, func(ctx context.Context, conn *pgx.Conn) (err error) {
 		pg := conn.PgConn()
-		facts = e.schema.refreshed(ctx, pg)
+		facts := e.schema.refreshed(ctx, pg)
 		if slices.ContainsFunc(steps, sqlagent.Step.NeedsReset) {
 			stateOf(pg).needsReset = true
 		}
@@ -93,7 +88,10 @@ func (e *engine) RunAlone(ctx context.Context, tx *sql.Tx, locks sqlagent.KeyLoc
 				return err
 			}
 			if step.ResetsSettings {
-				if err := pg.Exec(ctx, e.freshSettings(step, reset, facts)).Close(); err != nil {
+				watch.Stop()
+				var settings string
+				settings, watch = e.freshSettings(&steps[i], reset, facts)
+				if err := pg.Exec(ctx, settings).Close(); err != nil {
 					return err
 				}
 			}
@@ -101,11 +99,11 @@ func (e *engine) RunAlone(ctx context.Context, tx *sql.Tx, locks sqlagent.KeyLoc
 		end := append([]string{endWork}, facts.initialModes()...) // the real work may follow a rehearsal
 		return pg.Exec(ctx, strings.Join(end, "; ")+restoreBeforeEnd(tx, pg)).Close()
 	})
-	switch {
-	case err == nil:
+	if watch.Stop() {
+		blameLockWait(err)
+	}
+	if err == nil {
 		return results, nil
-	case sqlState(err) == canceled && !facts.noHandlers && len(steps) > 0 && steps[0].Optional: // see optionalStatementWait
-		return nil, sqlagent.WithCause(sqlagent.Conflict(sqlagent.ClassLockTimeout, "%s, retryable: %v", canceled, err), err)
 	}
 	return nil, sqlagent.WithCause(e.worker.classify(ctx, tx, err), err)
 }

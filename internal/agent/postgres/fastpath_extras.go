@@ -16,38 +16,38 @@ import (
 type extras struct {
 	before, cleanUp []string
 	after           []agentlink.Statement
-	// limit bounds PREPARE TRANSACTION, if the server does not bound its lock waits. Otherwise it is 0.
-	limit time.Duration
+	watched         bool // the statements lift the lock timeout
 }
 
 // fastPathTimeouts holds what depends on the agent's timeouts.
 type fastPathTimeouts struct {
-	lift, checkIfSlow string
-	statement         time.Duration
+	lock        time.Duration
+	checkIfSlow string
 }
 
-func newFastPathTimeouts(lock, statement time.Duration) fastPathTimeouts {
-	return fastPathTimeouts{pghandler.Lift(lock), pghandler.Check(pghandler.SinceBegin, lock), statement}
+func newFastPathTimeouts(lock time.Duration) fastPathTimeouts {
+	return fastPathTimeouts{lock, pghandler.Check(pghandler.SinceBegin, lock)}
 }
 
 // extras returns what a branch needs. pooled is nil for a direct connection.
 //
-// Deferred constraints would run within PREPARE TRANSACTION, where no statement timeout applies, and after which it is too
-// late for pghandler.Check. So checkConstraints runs them earlier, unless the user has deferred triggers. If such a trigger
-// posts two legs under a deferred check, checkConstraints would check the first leg by itself.
-func (t fastPathTimeouts) extras(facts schemaFacts, pooled *sharedSession) (e extras) {
+// Deferred constraints would run within PREPARE TRANSACTION, after which it is too late for pghandler.Check. So
+// checkConstraints runs them earlier, unless the user has deferred triggers. If such a trigger posts two legs under a deferred
+// check, checkConstraints would check the first leg by itself.
+func (t fastPathTimeouts) extras(facts schemaFacts, pooled *sharedSession, key pghandler.Key) (e extras) {
 	switch {
-	case facts.noHandlers && facts.defersTriggers: // how long the triggers will take is not known yet
+	case !facts.noHandlers:
+		e.before, e.watched = []string{key.Lift(t.lock)}, true
+	case facts.defersTriggers: // how long the triggers will take is not known yet
 		e.after = []agentlink.Statement{{SQL: pghandler.CheckChanged, Params: [][]byte{[]byte(facts.searched)}}}
-	case facts.noHandlers:
-		e.after = []agentlink.Statement{{SQL: checkConstraints}, {SQL: t.checkIfSlow}}
-	case facts.defersTriggers:
-		e.before, e.limit = []string{t.lift}, t.statement
 	default:
-		e.before, e.after = []string{t.lift}, []agentlink.Statement{{SQL: checkConstraints}}
+		e.after = []agentlink.Statement{{SQL: checkConstraints}, {SQL: t.checkIfSlow}}
 	}
 	if pooled != nil && !facts.noFunctions { // the pooler keeps the server session until the round trip ends
 		e.before, e.cleanUp = append(e.before, pooled.stashSettings()), []string{restoreStashed, releaseLocks}
+	}
+	if pooled != nil && e.watched {
+		e.cleanUp = append(e.cleanUp, key.Barrier())
 	}
 	return e
 }

@@ -23,7 +23,6 @@ var groupTimeouts = fmt.Sprintf(`set_config('lock_timeout', '%d', true), set_con
 	set_config('idle_in_transaction_session_timeout', '%d', true)`, groupLockWait.Milliseconds(), sqlagent.GroupIdleLimit.Milliseconds())
 
 var (
-	liftGroupTimeout  = pghandler.Lift(groupLockWait)
 	checkGroupTimeout = pghandler.Check(pghandler.SinceBegin, groupLockWait)
 
 	setTimeouts = configure(groupTimeouts)
@@ -52,14 +51,15 @@ const (
 
 // groupTx implements sqlagent.GroupTx. Each Try is one pipeline behind a savepoint, and so is Commit.
 type groupTx struct {
-	conn     *pgx.Conn
-	facts    schemaFacts
-	reset    []string // the statements that restore the settings
-	checked  checkedTexts
-	prepared map[string]*pgconn.StatementDescription // by text; without a name behind a pooler
-	current  map[string]bool                         // the prepared statements that this transaction has found up to date
-	pending  []string                                // statements that the next pipeline must begin with
-	unmerged bool                                    // a call has run its own statements, which may have run the user's functions
+	conn          *pgx.Conn
+	facts         schemaFacts
+	lift, barrier string   // see pghandler.Key
+	reset         []string // the statements that restore the settings
+	checked       checkedTexts
+	prepared      map[string]*pgconn.StatementDescription // by text; without a name behind a pooler
+	current       map[string]bool                         // the prepared statements that this transaction has found up to date
+	pending       []string                                // statements that the next pipeline must begin with
+	unmerged      bool                                    // a call has run its own statements, which may have run the user's functions
 
 	// An optimistic transaction saves a round trip by sending lockKeys with its first work. If lockKeys fails,
 	// nothing else has run.
@@ -92,6 +92,11 @@ func (e *engine) attemptGroup(ctx context.Context, blank groupTx, resets bool, f
 		e.checked = checkedTexts{}
 	}
 	blank.facts, blank.reset, blank.checked = e.schema.refreshed(ctx, pg), directReset, e.checked
+	key := pghandler.KeyOf(pg)
+	blank.lift, blank.barrier = key.Lift(groupLockWait), key.Barrier()
+	if !blank.facts.noHandlers {
+		defer e.worker.Watcher.Watch(key, groupLockWait).Stop()
+	}
 	opening := []string{beginGroup, setTimeouts, logTransaction, setSavepoint}
 	first := opening
 	if pooled := stateOf(pg).shared; pooled != nil && resets {
@@ -275,7 +280,7 @@ func (tx *groupTx) prepareOwn(ctx context.Context, statements []agentlink.Statem
 	for _, text := range [...]string{
 		beginGroup, setTimeouts, logTransaction, forgetKeys, checkConstraints, deferConstraints, resetSettings, groupSettings,
 		setSavepoint, keepWork, discardTemporary, commitGroup, useKeys, saveAndUseKeys, restorePlanner, beginChecks, beginMerged,
-		vetoCommit, resetUnlessIntact, avoidScans, allowScans, liftGroupTimeout, checkGroupTimeout,
+		vetoCommit, resetUnlessIntact, avoidScans, allowScans, checkGroupTimeout, tx.lift, tx.barrier,
 	} {
 		if err := tx.prepare(ctx, text); err != nil {
 			return err
@@ -314,7 +319,7 @@ func (tx *groupTx) prepareWork(ctx context.Context, work []*sqlagent.Work) (boun
 
 // lostOrBlocked returns err if it means that the group is lost or that a lock was not available, and otherwise nil.
 func lostOrBlocked(err error) error {
-	if errors.Is(err, sqlagent.ErrGroupLost) || sqlState(err) == lockNotAvailable {
+	if errors.Is(err, sqlagent.ErrGroupLost) || sqlState(err) == lockNotAvailable || sqlState(err) == canceled {
 		return err
 	}
 	return nil

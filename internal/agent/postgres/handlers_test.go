@@ -47,7 +47,7 @@ func functionsCannotSwallowLockTimeouts(t *testing.T, b *fixture) {
 				dsn := b.database(t)
 				db := open(t, dsn)
 				mustExec(t, db, schema.before)
-				a := start(t, dsn, func(s *Settings) { s.Isolation, s.StatementTimeout = "read committed", time.Second })
+				a := start(t, dsn, func(s *Settings) { s.Isolation, s.StatementTimeout = "read committed", time.Hour })
 				a.runBranch(t, 0, "yes", op(take5)) // enables the fast path
 				a.runBranch(t, 0, "yes", op(take5))
 				mustExec(t, db, schema.after)
@@ -61,8 +61,8 @@ func functionsCannotSwallowLockTimeouts(t *testing.T, b *fixture) {
 					a.executeEach(t, id, sqlOp(c.sql))
 				}
 				if way == "executed" {
-					a.mustRefuse(t, executeCall(id, sqlOp(c.sql)), participant.ReasonExecutionConflict, "")
-				} else if v := vote(t, a, prepareRest(id, c.now, sqlOp(c.sql)), "no", ""); !v.Retryable {
+					a.mustRefuse(t, executeCall(id, sqlOp(c.sql)), participant.ReasonExecutionConflict, "lock timeout")
+				} else if v := vote(t, a, prepareRest(id, c.now, sqlOp(c.sql)), "no", "55P03, retryable"); !v.Retryable {
 					t.Fatalf("voted %+v; want a retryable no", v)
 				}
 				testkit.NoError(t, held.Rollback())
@@ -81,22 +81,22 @@ func deferredTriggerTimesOutBehindPooler(t *testing.T, b *fixture) {
 	db := open(t, dsn)
 	mustExec(t, db, swallowing)
 	pooled := strings.Replace(dsn, fmt.Sprint(":", b.Port, "/"), fmt.Sprint(":", pooler.Port, "/"), 1)
-	a := start(t, pooled, func(s *Settings) { s.Isolation, s.StatementTimeout = "read committed", time.Second })
+	a := start(t, pooled, func(s *Settings) { s.Isolation, s.StatementTimeout = "read committed", time.Hour })
 	a.runBranch(t, 0, "yes", op(take5)) // enables the fast path
 	held, err := db.Begin()
 	testkit.NoError(t, err)
 	defer func() { _ = held.Rollback() }()
 	_, err = held.Exec(`SELECT FROM account WHERE id = 2 FOR UPDATE`)
 	testkit.NoError(t, err)
-	vote(t, a, prepareCall(newID(), sqlOp(`INSERT INTO late VALUES (1)`)), "no", "57014, retryable")
+	vote(t, a, prepareCall(newID(), sqlOp(`INSERT INTO late VALUES (1)`)), "no", "55P03, retryable")
 }
 
-// The deferred triggers of a branch have one statement timeout, however many statements precede them.
+// The deferred triggers of a branch have one lock timeout, however many statements precede them.
 func deferredTriggerTimesOutAfterManyStatements(t *testing.T, b *fixture) {
 	dsn := b.database(t)
 	db := open(t, dsn)
 	mustExec(t, db, swallowing)
-	a := start(t, dsn, func(s *Settings) { s.Isolation, s.StatementTimeout = "read committed", time.Second })
+	a := start(t, dsn, func(s *Settings) { s.Isolation, s.StatementTimeout = "read committed", time.Hour })
 	a.runBranch(t, 0, "yes", op(take5)) // enables the fast path
 	held, err := db.Begin()
 	testkit.NoError(t, err)
@@ -122,7 +122,9 @@ func rollBackWaitingTrigger(t *testing.T, b *fixture, executed int) {
 	db := open(t, dsn)
 	mustExec(t, db, swallowing)
 	pooled := strings.Replace(dsn, fmt.Sprint(":", b.Port, "/"), fmt.Sprint(":", pooler.Port, "/"), 1)
-	a := start(t, pooled, func(s *Settings) { s.Isolation, s.StatementTimeout = "read committed", time.Hour })
+	a := start(t, pooled, func(s *Settings) {
+		s.Isolation, s.LockTimeout, s.StatementTimeout = "read committed", time.Hour, time.Hour
+	})
 	a.runBranch(t, 0, "yes", op(take5)) // enables the fast path
 	held, err := db.Begin()
 	testkit.NoError(t, err)

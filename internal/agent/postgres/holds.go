@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -51,7 +52,8 @@ func beginExpiry(ctx context.Context, db *sql.DB) (*sql.Tx, error) {
 }
 
 // beginReturn is beginExpiry for a transaction that may fire the user's triggers. If a function could catch a lock timeout,
-// the statement timeout takes its place. No client waits for this transaction, so it can afford to search the catalog.
+// a watch takes its place, and ctx must end soon after the transaction. No client waits for this transaction, so it can
+// afford to search the catalog.
 func (e *engine) beginReturn(ctx context.Context, db *sql.DB) (*sql.Tx, error) {
 	tx, err := beginExpiry(ctx, db)
 	if err != nil {
@@ -61,17 +63,36 @@ func (e *engine) beginReturn(ctx context.Context, db *sql.DB) (*sql.Tx, error) {
 		if err := noteSettings(ctx, tx, conn.PgConn(), false); err != nil {
 			return err
 		}
-		text := fmt.Sprintf(`SELECT set_config('lock_timeout', '0', true), set_config('statement_timeout', '%d', true)`,
-			max(e.statementTimeout.Milliseconds(), 1))
-		if e.schema.refreshed(ctx, conn.PgConn()).noHandlers {
+		pg := conn.PgConn()
+		key := pghandler.KeyOf(pg)
+		text := key.Unlimit()
+		if e.schema.refreshed(ctx, pg).noHandlers {
 			text += ` WHERE ` + pghandler.Exists
 		}
-		return conn.PgConn().Exec(ctx, text).Close()
+		tag, err := conn.Exec(ctx, text)
+		if tag.RowsAffected() > 0 {
+			watch := e.worker.Watcher.Watch(key, holdLockWait)
+			stateOf(pg).watch = watch
+			context.AfterFunc(ctx, func() { watch.Stop() }) // a broken connection does not reach resetSession
+		}
+		return err
 	})
 	if err != nil {
 		return nil, errors.Join(err, tx.Rollback())
 	}
 	return tx, nil
+}
+
+// endReturn precedes the commit of a transaction from beginReturn. On a direct connection, that commit runs the deferred
+// triggers, so the watch continues. Behind a pooler, they have run by then, and the commit gives up the session.
+func endReturn(ctx context.Context, tx *sql.Tx) error {
+	err := cleanSharedSession(ctx, tx, true)
+	return cmp.Or(err, onCleanSession(ctx, tx, func(_ context.Context, conn *pgx.Conn) error {
+		if state := stateOf(conn.PgConn()); state.throughPooler {
+			state.stopWatch()
+		}
+		return nil
+	}))
 }
 
 // OverdueHolds is included in the listing of prepared branches.

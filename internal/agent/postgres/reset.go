@@ -30,6 +30,7 @@ const (
 // connection.
 func resetSession(conn *pgx.Conn) bool {
 	pg := conn.PgConn()
+	stateOf(pg).stopWatch()
 	if !stateOf(pg).needsReset {
 		return true
 	}

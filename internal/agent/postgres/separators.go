@@ -79,7 +79,7 @@ func (tx *groupTx) beforeStep(steps []sqlagent.Step, i int) (texts []string) {
 		texts = append(texts, forgetKeys)
 	}
 	if !tx.facts.noHandlers && len(steps[i].Statements) > 0 {
-		texts = append(texts, liftGroupTimeout)
+		texts = append(texts, tx.lift)
 	}
 	return texts
 }
@@ -107,11 +107,11 @@ func (tx *groupTx) after(w *sqlagent.Work) (texts []string) {
 	return texts
 }
 
-// beforeCommit returns the statements that precede the COMMIT of a group in which a call has run its own statements. They
-// matter only if the schema has changed since its facts were read. The commit itself then runs a new deferred trigger.
+// beforeCommit returns the statements that precede the COMMIT of a group in which a call has run its own statements.
 func (tx *groupTx) beforeCommit() []string {
+	// If the schema has changed since its facts were read, the commit itself may run a new deferred trigger with a new handler.
 	if tx.facts.noHandlers {
-		return []string{checkGroupTimeout, liftGroupTimeout}
+		return []string{checkGroupTimeout, tx.lift}
 	}
-	return []string{liftGroupTimeout}
+	return []string{tx.lift, tx.barrier}
 }

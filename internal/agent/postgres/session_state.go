@@ -7,6 +7,8 @@ import (
 	"encoding/hex"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/assent-tx/assent/internal/sdk/pghandler"
 )
 
 // sessionState is what the agent knows about one connection. Only the goroutine that holds the connection uses it.
@@ -15,8 +17,9 @@ type sessionState struct {
 	throughPooler bool           // the server session may change between transactions, so it cannot keep prepared statements
 	shared        *sharedSession // nil on a direct connection
 
-	needsReset bool    // the session has run client statements since resetSession
-	queryingTx *sql.Tx // the session's transaction, as long as all its statements look like queries
+	needsReset bool             // the session has run client statements since resetSession
+	queryingTx *sql.Tx          // the session's transaction, as long as all its statements look like queries
+	watch      *pghandler.Watch // outlasts its transaction, and must stop before the session is reused; usually nil
 
 	statements      map[string]string                       // the names of the agent's own prepared statements, by text
 	groupStatements map[string]*pgconn.StatementDescription // the statements that groups have prepared, by text
@@ -30,6 +33,11 @@ func stateOf(pg *pgconn.PgConn) *sessionState {
 		pg.CustomData()[key] = state
 	}
 	return state
+}
+
+func (s *sessionState) stopWatch() {
+	s.watch.Stop()
+	s.watch = nil
 }
 
 // preparedName returns the name under which one of the agent's few own statements is prepared in this session. The

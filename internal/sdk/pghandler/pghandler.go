@@ -1,17 +1,17 @@
-// Package pghandler has the SQL that keeps Assent's lock timeouts away from the exception handlers of PostgreSQL functions.
+// Package pghandler keeps Assent's lock timeouts away from the exception handlers of PostgreSQL functions.
 //
 // EXCEPTION WHEN OTHERS catches a lock timeout, so a function could skip its write while its transaction commits. It does
-// not catch a statement timeout. Work therefore runs in one of two ways:
+// not catch a cancellation. Work therefore runs in one of two ways:
 //
-//	the database has a handler    Lift, then the work    a lock wait ends with the statement timeout
-//	it had none a moment ago      the work, then Check   a lock wait ends with the lock timeout
+//	the database has a handler    Key.Lift, then the work   a Watcher cancels a long lock wait
+//	it had none a moment ago      the work, then Check      a lock wait ends with the lock timeout
 //
 // Searching the catalog before all work would be too slow, so callers cache the result, and a migration can make it
 // outdated. Check closes that gap. Work that has met a lock timeout has taken at least that long, so only slow work pays
 // for a new search.
 //
-// Lifting the lock timeout in every database would be simpler, but then nothing could limit lock waits without also
-// limiting slow statements.
+// Using a Watcher in every database would be simpler. But the server's own timeout needs neither a second connection nor a
+// privilege, and the work can change it. A statement timeout cannot replace it either, because that also ends slow work.
 package pghandler
 
 import (
@@ -40,13 +40,6 @@ const Fingerprint = `(SELECT pg_catalog.concat(count(*), ' ', sum(xmin::text::bi
 
 // Lifetime is how long the result of Exists may be cached without a look at the Fingerprint.
 const Lifetime = 10 * time.Second
-
-// Lift returns a statement that turns a lock timeout off for the rest of the transaction. If the work has set another
-// timeout itself, that timeout stays.
-func Lift(timeout time.Duration) string {
-	return `SELECT pg_catalog.set_config('lock_timeout', '0', true) WHERE pg_catalog.current_setting('lock_timeout')::interval = ` +
-		interval(max(timeout, time.Millisecond))
-}
 
 // The times from which Check can measure.
 const (

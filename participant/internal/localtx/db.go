@@ -15,6 +15,9 @@ type DB struct {
 	Begin   BeginFunc // if set, takes the place of BeginTx
 	Guards  string    // if set, expressions that each transaction selects together with Dialect.LimitIdle
 
+	// Commit commits a transaction that no BeginFunc has begun. A driver may replace it.
+	Commit func(*sql.Tx) error
+
 	pool    *sql.DB
 	minIdle time.Duration
 	writer  chan struct{} // semaphore for this process's single write transaction; nil if not needed
@@ -23,7 +26,7 @@ type DB struct {
 
 // New returns a DB for the pool. A transaction may be idle for at least minIdle, or without limit if that is 0.
 func New(pool *sql.DB, dialect store.Dialect, minIdle time.Duration) *DB {
-	db := &DB{Dialect: dialect, pool: pool, minIdle: minIdle, waiting: new(atomic.Int64)}
+	db := &DB{Dialect: dialect, Commit: (*sql.Tx).Commit, pool: pool, minIdle: minIdle, waiting: new(atomic.Int64)}
 	if dialect.SingleWriter {
 		db.writer = make(chan struct{}, 1)
 	}

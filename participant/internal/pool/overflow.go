@@ -33,7 +33,7 @@ const (
 	// raised goes to a waiting query instead of being closed.
 	raiseFor = time.Millisecond
 	// maxExcess bounds how far waiting queries can keep the pool above its limit in that way. Beyond maxExcess, only
-	// FinishLane gets an extra connection.
+	// FinishLane and WatchLane get an extra connection.
 	maxExcess = 8
 )
 
@@ -45,6 +45,7 @@ const (
 	ExecuteLane Lane = iota
 	WorkLane         // prepare, do and undo
 	FinishLane       // commit, rollback, status and the listing
+	WatchLane        // the checks that end the lock waits of all other lanes
 	lanes
 )
 
@@ -125,7 +126,7 @@ func raiseLimit(db *sql.DB, l Lane) (restore, done func()) {
 	overflows.mu.Lock()
 	defer overflows.mu.Unlock()
 	pool, o := db.Stats(), cmp.Or(overflows.of[db], &overflow{})
-	if !isFull(pool) || o.taken[l] || o.limit != 0 || l != FinishLane && pool.OpenConnections >= pool.MaxOpenConnections+maxExcess {
+	if !isFull(pool) || o.taken[l] || o.limit != 0 || l < FinishLane && pool.OpenConnections >= pool.MaxOpenConnections+maxExcess {
 		return nil, nil
 	}
 	overflows.of[db], o.taken[l], o.limit = o, true, pool.MaxOpenConnections

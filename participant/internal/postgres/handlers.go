@@ -12,6 +12,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/sdk/agentlink"
 	"github.com/assent-tx/assent/internal/sdk/pghandler"
+	"github.com/assent-tx/assent/participant/internal/pool"
 )
 
 // handlerCache remembers whether the database has a function that may catch a lock timeout; see package pghandler.
@@ -61,15 +62,11 @@ func (c *handlerCache) refresh(ctx context.Context, tx *sql.Tx) error {
 	return nil
 }
 
-// explain returns err, or the lock timeout that err stands for. That is a failed pghandler.Check, after which the cache is
-// outdated, or a statement timeout that has taken the place of the lock timeout.
+// explain returns err, or the lock timeout for which a failed pghandler.Check stands. The cache is then outdated.
 func (c *handlerCache) explain(err error) error {
-	switch {
-	case pghandler.CheckFailed(err):
+	if pghandler.CheckFailed(err) {
 		c.latest.Store(nil)
 		return lockTimeoutError(pghandler.Caught)
-	case SQLState(err) == queryCanceled && !c.none():
-		return lockTimeoutError(ServerMessage(err))
 	}
 	return err
 }
@@ -86,10 +83,10 @@ func (d driver) ShieldWork(ctx context.Context, tx *sql.Tx, work func() error) e
 	}
 	timeout := d.B.Timeouts.Lock
 	if !d.handlers.none() {
-		if _, err := tx.ExecContext(ctx, pghandler.Lift(timeout)); err != nil {
+		if _, err := tx.ExecContext(ctx, d.lift(tx)); err != nil {
 			return err
 		}
-		return work()
+		return d.watched(tx, work)
 	}
 	began := time.Now()
 	err := work()
@@ -102,6 +99,32 @@ func (d driver) ShieldWork(ctx context.Context, tx *sql.Tx, work func() error) e
 		return d.handlers.explain(checked)
 	}
 	return cmp.Or(err, checked)
+}
+
+func (d driver) lift(tx *sql.Tx) string { return pghandler.KeyOf(tx).Lift(d.B.Timeouts.Lock) }
+
+// watched runs statements of tx whose lock timeout is lifted. If it has to cancel one, the error is a lock timeout.
+func (d driver) watched(tx *sql.Tx, run func() error) error {
+	watch := d.watcher.Watch(pghandler.KeyOf(tx), d.B.Timeouts.Lock)
+	defer watch.Stop() // run may panic
+	err := run()
+	if watch.Stop() && SQLState(err) == queryCanceled {
+		return fmt.Errorf("%w: %w", lockTimeoutError(pghandler.TimedOut), err) // err may also be a vote
+	}
+	return err
+}
+
+// connectWatcher implements pghandler.Connector.
+func (d driver) connectWatcher(ctx context.Context) (*sql.Conn, func(), error) {
+	return pool.Acquire(pool.WithLane(ctx, d.B.Pool, pool.WatchLane), d.B.Pool)
+}
+
+// commit watches the deferred triggers that a COMMIT may run. The caller keeps the connection until commit returns.
+func (d driver) commit(tx *sql.Tx) error {
+	if d.handlers.none() {
+		return tx.Commit()
+	}
+	return d.watched(tx, tx.Commit)
 }
 
 // KeepLockTimeout implements backend.Shielder.
@@ -117,18 +140,27 @@ func (driver) KeepLockTimeout(ctx context.Context, tx *sql.Tx, f func() error) e
 	return err
 }
 
-// shieldCommands is like ShieldWork, for the commands of a pipeline.
-func (d driver) shieldCommands(commands ...agentlink.Command) []agentlink.Command {
+// shield is like ShieldWork, for a request that must need no further round trip. If handlers is set, the request must begin
+// with lift. Otherwise it must run a pghandler.Check.
+func (d driver) shield(tx *sql.Tx, send func(handlers bool) error) error {
 	if d.handlers.none() {
-		return append(slices.Insert(commands, 0, once(pghandler.NoteTime)), kept(pghandler.Check(pghandler.SinceNoted, d.B.Timeouts.Lock)))
+		return d.handlers.explain(send(false))
 	}
-	return slices.Insert(commands, 0, once(pghandler.Lift(d.B.Timeouts.Lock)))
+	return d.watched(tx, func() error { return send(true) })
 }
 
-// shieldStatements is like ShieldWork, for statements that are sent in one string.
-func (d driver) shieldStatements(statements string) string {
-	if d.handlers.none() {
-		return statements + "; " + pghandler.Check(pghandler.SinceRequest, d.B.Timeouts.Lock)
+// shieldCommands adds what shield requires to the commands of a pipeline.
+func (d driver) shieldCommands(tx *sql.Tx, handlers bool, commands ...agentlink.Command) []agentlink.Command {
+	if handlers {
+		return slices.Insert(commands, 0, once(d.lift(tx)))
 	}
-	return pghandler.Lift(d.B.Timeouts.Lock) + "; " + statements
+	return append(slices.Insert(commands, 0, once(pghandler.NoteTime)), kept(pghandler.Check(pghandler.SinceNoted, d.B.Timeouts.Lock)))
+}
+
+// shieldStatements adds what shield requires to statements that are sent in one string.
+func (d driver) shieldStatements(tx *sql.Tx, handlers bool, statements string) string {
+	if handlers {
+		return d.lift(tx) + "; " + statements
+	}
+	return statements + "; " + pghandler.Check(pghandler.SinceRequest, d.B.Timeouts.Lock)
 }

@@ -53,12 +53,12 @@ func (d *preparedDriver) ConfigureAndClaim(ctx context.Context, tx *sql.Tx, c *b
 
 // concludeOpen is Conclude for an open branch of the agent. It needs no query after PREPARE TRANSACTION, because the
 // command tag shows whether the transaction was prepared.
-func (d *preparedDriver) concludeOpen(ctx context.Context, tx *sql.Tx, c *backend.Call, end backend.Conclusion) (commit bool, err error) {
+func (d *preparedDriver) concludeOpen(ctx context.Context, tx *sql.Tx, c *backend.Call, end backend.Conclusion, handlers bool) error {
 	columns, err := end.Row.Columns(store.BytesOrNull)
 	if err != nil {
-		return false, err
+		return err
 	}
-	commands := append(d.shieldCommands(once(runDeferred), once(useSafePath), kept(resumeControl("$1", c, end), end.LocalID)),
+	commands := append(d.shieldCommands(tx, handlers, once(runDeferred), once(useSafePath), kept(resumeControl("$1", c, end), end.LocalID)),
 		kept(failIfMadeReadOnly),
 		kept(preferIndexes),
 		kept(numbered(d.settle), append(columns, c.Transaction, c.Branch)...))
@@ -68,12 +68,12 @@ func (d *preparedDriver) concludeOpen(ctx context.Context, tx *sql.Tx, c *backen
 	}
 	switch responses, err := d.B.Pipeline(ctx, tx, commands...); {
 	case err != nil:
-		return false, &prepareError{Err: d.handlers.explain(err)}
+		return &prepareError{Err: err}
 	case !end.Prepares:
-		return true, nil
+		return nil
 	case responses[len(commands)-1].Tag != "PREPARE TRANSACTION":
-		return false, errors.New("the transaction was not prepared")
+		return errors.New("the transaction was not prepared")
 	}
 	d.held.Add(c.BranchKey, gid, end.Row.Results)
-	return false, nil
+	return nil
 }

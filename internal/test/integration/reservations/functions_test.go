@@ -44,7 +44,7 @@ operations:
   late: {locks: [late], confirm: [{sql: "SELECT credit()"}], rehearse: false}
   buy: {take: item.stock, by: id, acknowledge: [pay]}
 `
-	flags := []string{"--lock-timeout=200ms", "--statement-timeout=1s"}
+	flags := []string{"--lock-timeout=200ms", "--statement-timeout=1h"}
 	refused := func(payload string) func(*instance, *participant.Call) {
 		return func(in *instance, _ *participant.Call) { in.vote(prepare(payload), "no .*retryable") }
 	}
@@ -86,10 +86,23 @@ operations:
 	d.expectAccount(2, 130, 0)
 }
 
+// A rehearsal is skipped if it waits for a lock, but not if it is merely slow.
+func slowRehearsalStillRefuses(_ *testing.T, d *database) {
+	d.exec(swallowing, "CREATE TABLE memo (body varchar(3))")
+	in := d.start(`
+operations:
+  note:
+    params: {body: string}
+    locks: [memo]
+    confirm: [{sql: "SELECT pg_sleep(0.5)"}, {sql: "INSERT INTO memo VALUES ($1)", args: [body]}]
+`, "--statement-timeout=1h")
+	in.vote(prepare(`{"op":"note","body":"too long"}`), "no .*too long for type")
+}
+
 func expiryHidesItsLockTimeout(t *testing.T, d *database) {
 	d.withShop()
 	d.withCredit()
-	in := d.start(heldShop, "--statement-timeout=1s")
+	in := d.start(heldShop, "--statement-timeout=1h")
 	in.commits(buy("hold", "cart/1", 1, 4))
 	d.exec(swallowing, "CREATE TRIGGER refund AFTER UPDATE ON item FOR EACH ROW EXECUTE FUNCTION on_change()")
 	release := d.lockPayee()

@@ -70,6 +70,7 @@ var postgresCases = cases{
 
 	"functions cannot swallow lock timeouts": functionsCannotSwallowLockTimeouts,
 	"a rehearsal hides its lock timeout":     rehearsalHidesItsLockTimeout,
+	"a slow rehearsal still refuses":         slowRehearsalStillRefuses,
 	"the expiry hides its lock timeout":      expiryHidesItsLockTimeout,
 	"immediate constraints stay immediate":   immediateConstraintsStayImmediate,
 	"temporary tables stay in their call":    temporaryTablesStayInTheirCall,
