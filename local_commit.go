@@ -49,6 +49,8 @@ type LocalTx struct {
 	savepoint bool
 	// ownExec is a built-in adapter's original Exec. A program that wraps Exec may expect to see only the mark.
 	ownExec func(ctx context.Context, statement string) error
+	// ownCommitErr returns the driver's error from a built-in adapter's original Commit.
+	ownCommitErr func() error
 	// interrupt ends a built-in adapter's transaction while another goroutine may be using it.
 	interrupt func()
 }
@@ -65,10 +67,9 @@ func Local(service string, tx *sql.Tx, locks ...Lock) LocalTx {
 			err = tx.QueryRowContext(ctx, statement).Scan(&value)
 			return value, err
 		},
-		Commit:    func(context.Context) error { return tx.Commit() },
 		Rollback:  func(context.Context) error { return tx.Rollback() },
 		interrupt: func() { _ = tx.Rollback() }, // it may have ended already
-	}
+	}.withOwnCommit(func(context.Context) error { return tx.Commit() })
 }
 
 // pgxTx is the part of pgx.Tx that is needed. Tag stands for pgconn.CommandTag, so that pgx is not imported.
@@ -85,11 +86,11 @@ func LocalPgx[Tag any](service string, tx pgxTx[Tag], locks ...Lock) LocalTx {
 		return err
 	}
 	return LocalTx{
-		Service: service, Locks: locks, Exec: exec, ownExec: exec, Commit: tx.Commit, Rollback: tx.Rollback, Query: pgxQuery(tx),
+		Service: service, Locks: locks, Exec: exec, ownExec: exec, Rollback: tx.Rollback, Query: pgxQuery(tx),
 		// pgx has no method that reports this. An undetected savepoint is safe, but Commit waits until its context ends.
 		savepoint: fmt.Sprintf("%T", tx) == "*pgx.dbSimulatedNestedTx",
 		interrupt: func() { closePgxSocket(tx) },
-	}
+	}.withOwnCommit(tx.Commit)
 }
 
 // pgxQuery returns nil if tx has no QueryRow. That method returns a type of pgx, which no interface here can name.
@@ -131,7 +132,8 @@ func (e *LocalCommitLostError) Permanent() bool { return true }
 //
 //   - *ReplayedError: an earlier call with the same idempotency key or ID has committed. This call's local work is
 //     rolled back.
-//   - *UnknownOutcomeError: the local COMMIT was sent, and the operations will follow its outcome.
+//   - *UnknownOutcomeError: the local COMMIT was sent, and the operations will follow its outcome. The error also wraps
+//     the driver's error if the database has rejected the COMMIT for a constraint violation or a conflict.
 //   - *LocalCommitLostError: the agent does not find the local commit.
 //   - Any other: this call has committed nothing. The error wraps the cause, such as an *AbortedError, an *Error or
 //     the database's error.
@@ -181,14 +183,12 @@ func (l *localCall) commitMarked(ctx context.Context, t *Transaction, err error)
 	}
 	t, err = l.outcome(ctx)
 	switch {
-	case err != nil && commitErr != nil: // as text, or a retry loop might take the database's error for a rollback
-		return t, fmt.Errorf("%w; the local COMMIT returned: %s", err, commitErr.Error())
+	case commitErr != nil:
+		return t, l.explainCommitError(ctx, commitErr, t, err)
 	case err != nil, t.Committed():
 		return t, err
-	case commitErr == nil:
-		return t, &LocalCommitLostError{Transaction: t}
 	}
-	return t, fmt.Errorf("assent: local COMMIT: %w; %w", commitErr, t.err())
+	return t, &LocalCommitLostError{Transaction: t}
 }
 
 // localCall is one call of Client.Commit, Client.RunLocal or Client.ReserveFirst.
