@@ -38,7 +38,8 @@ type Config struct {
 	//
 	// Except on SQLite, a branch that executes operations before prepare (see Executor) always runs at
 	// read committed. Its keys are locked step by step, so a snapshot taken before a lock was granted
-	// would show stale data.
+	// would show stale data. The participant logs the warning ISOLATION_LOWERED once if that is below the level set
+	// here, or, if none is set, below the default of a PostgreSQL session.
 	Isolation sql.IsolationLevel
 	// LockTimeout bounds each lock wait in a local transaction, in whole seconds on MySQL. Keep it below the
 	// service's prepare timeout. The default is 2s. SQLite uses the driver's busy timeout instead.

@@ -14,7 +14,11 @@ type Dialect struct {
 	spec    store.Dialect
 	connect backend.Connector
 	native  bool // the database holds prepared branches; used only to check and complete a Config
+
+	readDefaultIsolation string // a query for the session's default level, or empty if that default is not checked
 }
+
+const showDefaultIsolation = `SHOW default_transaction_isolation`
 
 // SQLite returns the dialect for SQLite 3.35 or later, with any driver that accepts ? placeholders.
 // A yes vote must survive a power loss, so New rejects a database that is not in WAL mode with
@@ -59,7 +63,9 @@ func SQLite() Dialect { return Dialect{spec: sqlite.Dialect(), connect: backend.
 //			c.Close(ended) // an already canceled context, to close immediately
 //		}
 //	}
-func PostgreSQL() Dialect { return Dialect{spec: postgres.Dialect(), connect: postgres.Connect} }
+func PostgreSQL() Dialect {
+	return Dialect{spec: postgres.Dialect(), connect: postgres.Connect, readDefaultIsolation: showDefaultIsolation}
+}
 
 // PostgreSQLPrepared returns the dialect for PostgreSQL 13 or later, for a service that implements
 // Preparer and lets the database hold its branches. The package ends the *sql.Tx with PREPARE
@@ -99,7 +105,7 @@ func PostgreSQL() Dialect { return Dialect{spec: postgres.Dialect(), connect: po
 // deferred constraints and triggers. The package's statements run after those constraints and triggers, as the role
 // that began the transaction.
 func PostgreSQLPrepared() Dialect {
-	return Dialect{spec: postgres.PreparedDialect(), connect: postgres.ConnectPrepared, native: true}
+	return Dialect{spec: postgres.PreparedDialect(), connect: postgres.ConnectPrepared, native: true, readDefaultIsolation: showDefaultIsolation}
 }
 
 // MySQL returns the dialect for MySQL 8.4 or later and MariaDB 10.11 or later, for a service that reserves, confirms
