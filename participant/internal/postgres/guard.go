@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/assent-tx/assent/participant/internal/protocol"
+	"github.com/assent-tx/assent/participant/internal/store"
 )
 
 // A COMMIT in the service's work would make the outcome row visible, and with it a yes vote for work that is
@@ -39,9 +40,12 @@ func CheckGuard(ctx context.Context, tx *sql.Tx) error {
 
 // txOpen closes the guard, so it must be called only once, after the work.
 func txOpen(ctx context.Context, tx *sql.Tx, _ string, _ protocol.BranchKey, _ string) (inside bool, err error) {
-	_, err = tx.ExecContext(ctx, closeCommitGuard)
-	if isCommitGuardError(err) {
+	_, err = tx.ExecContext(ctx, leaveWork)
+	switch {
+	case isCommitGuardError(err):
 		return false, nil
+	case strings.HasPrefix(SQLState(err), integrityClass): // a deferred constraint, which would have failed the commit
+		return false, &store.CommitError{Err: err}
 	}
 	return err == nil, err
 }
