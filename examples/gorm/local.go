@@ -29,8 +29,9 @@ func Atomic(ctx context.Context, client *assent.Client, db *gorm.DB, key string,
 	if tx.Error != nil {
 		return tx.Error
 	}
-	return client.RunLocal(ctx, assent.Local("shop-db", sqlTx(tx)), assent.Submission{IdempotencyKey: &key},
+	err := client.RunLocal(ctx, assent.Local("shop-db", sqlTx(tx)), assent.Submission{IdempotencyKey: &key},
 		func(ctx context.Context) error { return f(tx.WithContext(ctx)) })
+	return translate(db, err)
 }
 
 func sqlTx(tx *gorm.DB) *sql.Tx {

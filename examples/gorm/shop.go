@@ -23,7 +23,7 @@ func PlaceOrder(ctx context.Context, client *assent.Client, db *gorm.DB, order O
 		return err
 	}
 	shop := assent.OwnDatabase{Service: "shop-db", DB: pool}
-	return client.Run(ctx, func(ctx context.Context, tx *assent.Tx) error {
+	err = client.Run(ctx, func(ctx context.Context, tx *assent.Tx) error {
 		return tx.Own(ctx, shop, func(ctx context.Context, local *sql.Tx) error {
 			if err := inBranch(ctx, db, local).Create(&order).Error; err != nil {
 				return err
@@ -31,6 +31,7 @@ func PlaceOrder(ctx context.Context, client *assent.Client, db *gorm.DB, order O
 			return tx.Defer(ctx, "bank", map[string]any{"op": "debit", "account": 1, "amount": order.Price})
 		}, assent.Exclusive("orders/"+order.ID))
 	})
+	return translate(db, err)
 }
 
 func inBranch(ctx context.Context, db *gorm.DB, local *sql.Tx) *gorm.DB {
