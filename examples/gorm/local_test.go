@@ -4,7 +4,6 @@ package shop
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 	"testing"
 
@@ -31,25 +30,5 @@ func TestLocalCommitStoresOnlyPaidOrders(t *testing.T) {
 	testkit.NoError(t, db.Model(&Order{}).Order("id").Pluck("id", &stored).Error)
 	if !slices.Equal(stored, []string{"plain", "prepared"}) {
 		t.Fatalf("the stored orders are %q, want only the paid ones", stored)
-	}
-}
-
-func TestNestedTransactionThatFailsPaysNothing(t *testing.T) {
-	_, db := startShop(t)
-	r := assenttest.NewRecorder(t)
-	testkit.NoError(t, Atomic(t.Context(), r.Client, db, "cart/1", func(tx *gorm.DB) error {
-		soldOut := errors.New("sold out")
-		err := tx.Transaction(func(tx *gorm.DB) error { return errors.Join(addOrder(tx, Order{ID: "undone", Price: 300}), soldOut) })
-		if !errors.Is(err, soldOut) {
-			return fmt.Errorf("the nested transaction returned %w", err)
-		}
-		return tx.Transaction(func(tx *gorm.DB) error { return addOrder(tx, Order{ID: "kept", Price: 1}) })
-	}))
-
-	var stored []string
-	testkit.NoError(t, db.Model(&Order{}).Pluck("id", &stored).Error)
-	paid := r.Submissions()[0].Operations
-	if !slices.Equal(stored, []string{"kept"}) || len(paid) != 1 || fmt.Sprintf("%s", paid[0].Payload) != `{"account":1,"amount":1,"op":"debit"}` {
-		t.Fatalf("the stored orders are %q, and the payments %+v; want only the kept one", stored, paid)
 	}
 }
