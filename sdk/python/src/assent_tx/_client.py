@@ -43,6 +43,8 @@ class _BaseClient(Generic[DB]):
         late_constraints: bool = False,
         untraced_additions: bool = False,
         reserve_first_limit: int = 128,
+        release_connections: bool = False,
+        ignore_savepoints: bool = False,
     ):
         """Create a client, without connecting. It may be shared by threads or tasks, and survives a fork.
 
@@ -61,6 +63,7 @@ class _BaseClient(Generic[DB]):
                 raises the pool's own error, or `TimeoutError` at the deadline, instead of `Aborted`.
             fail_fast: Once the coordinator, the deciding agent or a service that must vote has been down for 5 s, local
                 commits raise `Rejected` at once. By default they keep their connection and retry until their deadline.
+                A Django block that keeps its connection also waits only 5 s after its COMMIT.
             return_early: A local commit returns as soon as its COMMIT has succeeded, with the state "committing",
                 unless 64 are pending. Its check is requested in the background, so the operations take effect a moment
                 later, and `LocalCommitLost` is logged as an error instead of raised.
@@ -70,11 +73,16 @@ class _BaseClient(Generic[DB]):
                 then discards it, so it is submitted even if another kind of rollback has undone the work around it.
             reserve_first_limit: How many `reserve_first` calls for one database may have submitted and still lack a
                 connection. Further calls wait before they submit. Keep it well above the pool's size.
+            release_connections: Django's local commits return a pooled connection after their COMMIT, and
+                `reserve_first` also before it submits. The next query may get another connection, so this is unsafe if
+                any code relies on an earlier SET, such as one that selects a tenant.
+            ignore_savepoints: An own branch or a join commits its deferred operations and messages although a
+                savepoint around them was rolled back. By default it raises `UsageError`.
         """
         settings = Settings(endpoints, token, tls)
         self._io = self._io_class(settings.tls)
-        own_settings = OwnSettings(lenient_joins, early_hooks, pool_timeouts)
-        local = LocalSettings(fail_fast, late_constraints, untraced_additions, reserve_first_limit)
+        own_settings = OwnSettings(lenient_joins, early_hooks, pool_timeouts, ignore_savepoints)
+        local = LocalSettings(fail_fast, late_constraints, untraced_additions, reserve_first_limit, release_connections)
         self._protocol = Protocol(Nodes(settings, self._io), own, trace, own_settings, local)
         if return_early:
             self._background = BackgroundChecks(settings)

@@ -2,41 +2,52 @@
 
 import inspect
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
-from typing import Any, Generic, TypeAlias, TypeVar
+from typing import Any, Generic, Literal, TypeAlias, TypeVar
 
 from ._admission import Admission
 from ._checkout import Wait
 from ._errors import UsageError
+from ._savepoints import Savepoints
 from ._settings import log
 
 DB = TypeVar("DB")
 Hook: TypeAlias = Callable[[], Any]
+Outcome: TypeAlias = Literal["committed", "aborted", "unknown"]
 
 
 class Local(ABC, Generic[DB]):
-    """An open local transaction."""
+    """An open local transaction.
+
+    It ends in two steps. `close` ends it for the database, and `finish` ends it for the ORM once the outcome is known.
+    """
 
     driver: Any
     """The driver's connection."""
+    savepoints: Savepoints
+    """Those that the work uses."""
 
     @abstractmethod
     async def call(self, function: str, argument: str | None) -> str:
         """Call a function of the schema assent_v1."""
 
     @abstractmethod
-    async def enter_own(self, ticket: str) -> str:
-        """Call assent_v1.enter_own, and return the server's name for the isolation level in the same round trip."""
+    async def enter(self, function: str, argument: str) -> tuple[str, str]:
+        """Call the function that begins a branch. Return its reply, and the server's name for the isolation level."""
 
     @abstractmethod
     def start_work(self, check: Hook | None = None) -> DB:
         """Return the user's handle. Until `end_work`, statements need an open transaction, and call `check`."""
 
     @abstractmethod
-    async def end_work(self) -> list[Hook]:
-        """Flush, and take over the ORM's commit hooks, which must not run before the decision."""
+    async def end_work(self) -> bool:
+        """Flush, and return whether the ORM has hooks or cache invalidations that must follow the commit."""
+
+    def hooks_error(self) -> UsageError:
+        """Return the error for work that has such hooks, if this process will not learn the outcome."""
+        return UsageError(EARLY_HOOKS)
 
     @abstractmethod
     async def prepare(self, statement: str) -> None: ...
@@ -47,6 +58,10 @@ class Local(ABC, Generic[DB]):
     @abstractmethod
     async def close(self) -> None:
         """Roll back what is neither prepared nor committed, and release the connection. Does not fail."""
+
+    @abstractmethod
+    async def finish(self, outcome: Outcome) -> None:
+        """Report the outcome to the ORM, which runs its hooks. Call it once, after `close`. Does not fail."""
 
 
 class Database(ABC, Generic[DB]):
@@ -170,9 +185,13 @@ async def invoke(is_async: bool, function: Callable[..., Any], *arguments: Any) 
     return result
 
 
-async def run_hooks(hooks: Iterable[Hook], is_async: bool) -> None:
-    for hook in hooks:
-        try:
-            await invoke(is_async, hook)
-        except Exception:  # the caller must not mistake this for a failed transaction
+@contextmanager
+def logging_hook_errors(outcome: Outcome) -> Iterator[None]:
+    """Enclose the ORM's hooks. The caller must not mistake their exception for the transaction's."""
+    try:
+        yield
+    except Exception:
+        if outcome == "committed":
             log.exception("a commit hook failed after its transaction had committed")
+        else:
+            log.exception("a hook of the ORM failed at the end of a transaction whose outcome is %s", outcome)

@@ -10,6 +10,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ._added import Addition, BeforeCommit, snapshot
 from ._client import Client
 from ._django_additions import fetch, tracer_for
+from ._django_atomic import Hooks, roll_back
 from ._django_callers import IF_ENCLOSED, what_to_wrap
 from ._errors import OutcomeUnknown, UsageError
 from ._expiry import shut_down
@@ -143,10 +144,11 @@ class Block:
         self._settings = settings
         self.submission = Submission(connection.alias)
         self._hooks: list[Any] = []
-        self._releases = settings.fail_fast
+        self._releases = settings.release_connections
 
     def _enter(self) -> None:
         self._outermost.enter_context(transaction.atomic(self._connection.alias))
+        self._pending_hooks = Hooks(self._connection)
         blocks[self._connection] = self
         self._outermost.callback(blocks.pop, self._connection)
 
@@ -189,22 +191,26 @@ class Block:
             self._outermost.close()
             return
         # The hooks run later, because the other services keep their locks until the commit is requested.
-        hooks, self._connection.run_on_commit = self._connection.run_on_commit, []
+        hooks = self._pending_hooks.take()
         self._outermost.close()
         self._hooks = hooks
         self.release()
 
     async def rollback(self) -> None:
-        if blocks.get(self._connection) is self:
-            self._connection.set_rollback(True)
-        self._outermost.close()
+        roll_back(self._outermost)
         self.release()
+
+    def keeps_connection(self) -> bool:
+        return self._connection.connection is not None
 
     def disconnect(self) -> None:
         shut_down(self._connection.connection)
 
     def release(self) -> None:
-        """Return the connection to its pool, where Django would keep it while the thread waits for the coordinator."""
+        """Return the connection to its pool, where Django would keep it while the thread waits for the coordinator.
+
+        That is never the default for `atomic`: the thread's next query would miss a SET, such as that of a tenant.
+        """
         pool = self._releases and getattr(self._connection, "pool", None)
         if not pool or self._connection.connection is None:
             return

@@ -1,7 +1,8 @@
 """Makes the transactions of Django's ATOMIC_REQUESTS local commits.
 
 The middleware opens a block just before the view, so Django's own transaction becomes a savepoint in it. Django and its
-extensions thus still decide what is rolled back, and the operations follow.
+extensions thus still decide what is rolled back, and the operations follow. The block ends in the first hook that
+Django calls after the view, so that templates and error handlers run outside the transaction, as usual.
 """
 
 from collections.abc import Callable
@@ -10,11 +11,15 @@ from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, connections
-from django.http import HttpRequest, HttpResponseBase
+from django.http import HttpRequest, HttpResponse, HttpResponseBase
 
 from ._client import Client
 from ._django_commit import atomic
 from ._errors import AssentError
+
+
+def _raise(error: Exception) -> None:
+    raise error
 
 
 class AtomicRequests:
@@ -27,6 +32,8 @@ class AtomicRequests:
     client: Client[Any]
     service: str
     using: str = DEFAULT_DB_ALIAS
+    commit_after_rendering: bool = False
+    """Templates and the `process_exception` of other middleware run inside the transaction, and may add operations."""
 
     def __init__(self, get_response: Callable[[HttpRequest], HttpResponseBase]):
         name = type(self).__name__
@@ -49,6 +56,27 @@ class AtomicRequests:
     def process_view(self, request: HttpRequest, view: Callable[..., Any], *_: Any) -> None:
         if self.using not in getattr(view, "_non_atomic_requests", ()):
             self._blocks[request].enter_context(atomic(self.client, self.service, using=self.using))
+
+    def process_exception(self, request: HttpRequest, exception: Exception) -> HttpResponseBase | None:
+        self._commit(request)  # Django has rolled the view's savepoint back
+        return None
+
+    def process_template_response(self, request: HttpRequest, response: Any) -> Any:
+        if not self._commit(request):
+            response.render = HttpResponse  # the template would show work that is rolled back
+        return response
+
+    def _commit(self, request: HttpRequest) -> bool:
+        """End the request's block, and return whether that succeeded. Otherwise `__call__` raises the error."""
+        if self.commit_after_rendering:
+            return True
+        block = self._blocks[request]
+        try:
+            block.close()
+        except Exception as error:  # Django would turn it into a response before `handle_error` could see it
+            block.callback(_raise, error)
+            return False
+        return True
 
     def handle_error(self, request: HttpRequest, error: AssentError) -> HttpResponseBase:
         """Return the response that replaces the view's when the commit raises an error. By default, raise it."""

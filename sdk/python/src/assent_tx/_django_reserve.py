@@ -1,6 +1,7 @@
 """Reserving first, for Django."""
 
-from collections.abc import Iterable, Iterator
+import re
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from typing import Any, Unpack
 
@@ -21,6 +22,10 @@ from ._model import Operation, Transaction
 from ._reserve_first import NOT_ENTERED, EntryCheck
 from ._traces import Traces
 
+_CHANGES_SESSION = re.compile(
+    r"(?:^|;|\*/) \s* SET \s+ (?!\s|(?:LOCAL|TRANSACTION|CONSTRAINTS)\b) | \bset_config \s* \( (?![^()]*\btrue\s*\))",
+    re.IGNORECASE | re.VERBOSE,
+)
 _INSIDE = (
     "reserve_first cannot run inside a transaction: leave atomic(), and with ATOMIC_REQUESTS decorate the view with "
     "non_atomic_requests; or add the operations to current_submission() instead"
@@ -42,7 +47,8 @@ def reserve_first(
     must write something, and must not add operations or roll back. An exception cancels the operations.
 
     A thread without a connection takes one once the other services are ready, and returns it to Django's pool after
-    the COMMIT. A thread that has a connection keeps it, unless that is pooled and the client has `fail_fast`.
+    the COMMIT, unless the block has run SET or `set_config`. A thread that has a connection keeps it. The client's
+    `release_connections` returns a pooled connection in both cases.
 
     `idle_timeout` covers the block and the wait for a connection, which raises `Aborted` with `NO_CONNECTION` after
     three quarters of it. The other arguments, the errors and the behavior in a `TestCase` are those of `atomic`.
@@ -86,9 +92,22 @@ class _ReservingBlock(Block):
         return self._connection.connection is not None
 
     async def begin(self, wait: Wait | None) -> None:
-        self._releases |= not self.has_connection()  # no earlier code can rely on a connection that the block takes
+        takes_connection = not self.has_connection()  # no earlier code can rely on such a connection
         if wait:
             await connect(self._connection, wait)
         self._enter()
         self.tracer = Tracer(self._connection, Traces())  # it only rejects additions, so it follows no statements
         self.added = self.tracer.added
+        if takes_connection and not self._releases:
+            self._releases = True
+            self._connection.execute_wrappers.append(self._keep_if_changed)
+            self._outermost.callback(self._connection.execute_wrappers.remove, self._keep_if_changed)
+
+    def start_with(self, statement: str) -> None:
+        self.execute(statement)
+
+    def _keep_if_changed(self, execute: Callable[..., Any], statement: object, *arguments: Any) -> Any:
+        """Keep a connection whose settings the block changes, because hooks and later queries may rely on them."""
+        if _CHANGES_SESSION.search(str(statement)):
+            self._releases = False
+        return execute(statement, *arguments)

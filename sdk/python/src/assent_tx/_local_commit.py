@@ -43,6 +43,7 @@ from ._tx import Attempt
 T = TypeVar("T")
 
 _CHECK_WAIT = 10.0  # the least time that the check gets, even after the deadline
+_FAIL_FAST_CHECK_WAIT = 5.0  # the most that the check gets, with fail_fast, while the caller keeps a connection
 _FLAGS = ("fail_fast", "order_later")  # the optional members of decided_by, from the oldest to the newest
 
 
@@ -77,6 +78,9 @@ class Deciding(typing.Protocol):
 
     async def rollback(self) -> None:
         """End the transaction if it is still open."""
+
+    def keeps_connection(self) -> bool:
+        """Return whether the transaction has ended without returning its connection."""
 
     def disconnect(self) -> None:
         """End the database session of a synchronous driver, from another thread."""
@@ -263,7 +267,7 @@ class LocalCommit:
         id = self._fields["id"]
         if failure is None and self._background and self._background.start(self._scope, id):
             return transaction_of(self._prepared | {"state": "committing"})
-        attempt = Attempt(self._protocol.nodes, self._scope.within(max(self._scope.remaining(), _CHECK_WAIT)), id)
+        attempt = Attempt(self._protocol.nodes, self._scope.within(self._check_wait()), id)
         try:
             await attempt.commit()
         except (OutcomeUnknown, Rejected) as error:
@@ -278,6 +282,12 @@ class LocalCommit:
             log.error(message, id, exc_info=failure)
         assert attempt.view
         return transaction_of(attempt.view)
+
+    def _check_wait(self) -> float:
+        settings = self._protocol.local
+        if settings.fail_fast and not settings.release_connections and self._local.keeps_connection():
+            return _FAIL_FAST_CHECK_WAIT
+        return max(self._scope.remaining(), _CHECK_WAIT)
 
 
 def _is_ready_or_decided(view: View) -> bool:

@@ -1,16 +1,17 @@
 """The local transaction of an own branch. sdk/sql/README.md describes the sequence."""
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
 from . import _json
 from ._admission import SPARE_FOR_JOIN, SPARE_FOR_RUN
-from ._database import EARLY_HOOKS, Database, Hook, SwallowedError, WorkEnded, run_hooks, server_error
+from ._database import Database, Local, Outcome, SwallowedError, WorkEnded, server_error
 from ._errors import AlreadyJoined, UsageError
 from ._io import Coro
 from ._late_lock import LateLockReport, Snapshot
 from ._model import Locks, present, wire_locks
+from ._savepoints import StrandedCheck
 from ._schema import TABLES_MISSING, tables_missing
 from ._settings import log
 from ._tx import Attempt
@@ -26,20 +27,32 @@ class _Ended(Exception):
 
 @dataclass(frozen=True, slots=True)
 class OwnSettings:
-    """The client's options for own branches. Each restores a behavior of 0.4.0."""
+    """The client's options for own branches. Each restores the behavior of an earlier release."""
 
     lenient_joins: bool = False
     early_hooks: bool = False
     pool_timeouts: bool = False
+    ignore_savepoints: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Reports:
+    """What a client warns of only once."""
+
+    late_locks: LateLockReport = field(default_factory=LateLockReport)
+    stranded: StrandedCheck = field(default_factory=StrandedCheck)
 
 
 class OwnBranch:
+    """After `run`, call `finish` in every case."""
+
     def __init__(
-        self, database: Database[Any], locks: Locks, attempt: Attempt, settings: OwnSettings, late_locks: LateLockReport
+        self, database: Database[Any], locks: Locks, attempt: Attempt, settings: OwnSettings, reports: Reports
     ):
         self._database, self._locks, self._attempt = database, locks, attempt
-        self._settings, self._late_locks = settings, late_locks
-        self.hooks: list[Hook] = []
+        self._settings, self._reports = settings, reports
+        self._local: Local[Any] | None = None
+        self._has_hooks = False
         self.entered = self.maybe_prepared = False
 
     async def run(self, work: Callable[[Any], Coro[T]]) -> T:
@@ -71,19 +84,24 @@ class OwnBranch:
 
     async def _run(self, operation: dict[str, Any], ticket: object, work: Callable[[Any], Coro[T]]) -> T:
         local = await self._database.begin(None if self._settings.pool_timeouts else self._attempt.await_connection)
+        self._local = local
+        self._attempt.savepoints = local.savepoints
         try:
             if not self._attempt.joiner:
                 ticket = await self._attempt.add_own_branch(operation)
-            level = await _explained(local.enter_own(_json.dumps(ticket).decode()))
+            _, level = await _explained(local.enter("enter_own", _json.dumps(ticket).decode()))
             self.entered = True
             if level in ("repeatable read", "serializable"):
-                self._attempt.snapshot = Snapshot(operation["service"], operation.get("locks", ()), self._late_locks)
+                locks = operation.get("locks", ())
+                self._attempt.snapshot = Snapshot(operation["service"], locks, self._reports.late_locks)
             stop = self._attempt.stop
             async with stop.enclosing(self._database.is_async, local.driver):
                 result = await work(local.start_work(stop.check))
-                self.hooks = await local.end_work()
-                if self.hooks and self._attempt.joiner:
-                    raise UsageError(EARLY_HOOKS)
+                self._has_hooks = await local.end_work()
+                if self._has_hooks and self._attempt.joiner:
+                    raise local.hooks_error()
+                if not self._settings.ignore_savepoints:
+                    self._reports.stranded.check(local.savepoints.stranded())
                 reply = _json.loads(await _explained(local.call("seal", None)))
             self.maybe_prepared = True
             await local.prepare(reply["prepare"])
@@ -91,22 +109,29 @@ class OwnBranch:
         finally:
             await local.close()
 
-    async def run_hooks(self, deadline: float | None) -> None:
-        """Run the ORM's commit hooks after a commit, once they can see the branch's rows."""
+    async def finish(self, outcome: Outcome) -> None:
+        """End the transaction for the ORM. Only the first call counts."""
+        local, self._local = self._local, None
+        if local:
+            await local.finish(outcome)
+
+    async def finish_committed(self, deadline: float | None) -> None:
+        """Report a commit to the ORM, once its hooks can see the branch's rows."""
         service = self._database.service
-        if self._settings.early_hooks or await self._attempt.await_committed(service, deadline):
-            await run_hooks(self.hooks, self._database.is_async)
+        must_wait = self._has_hooks and not self._settings.early_hooks
+        if not must_wait or await self._attempt.await_committed(service, deadline):
+            await self.finish("committed")
         else:
             log.error(
-                "COMMIT_HOOKS_SKIPPED: transaction %s has committed, but %s has not confirmed its branch, so %d commit "
-                "hooks will never run: check its agent, and use tx.after_commit for work that must not be lost",
+                "COMMIT_HOOKS_SKIPPED: transaction %s has committed, but %s has not confirmed its branch, so its "
+                "commit hooks will never run, and a query cache may keep old rows: check its agent, and use "
+                "tx.after_commit for work that must not be lost",
                 self._attempt.id,
                 service,
-                len(self.hooks),
             )
 
 
-async def _explained(call: Coro[str]) -> str:
+async def _explained(call: Coro[T]) -> T:
     try:
         return await call
     except Exception as error:

@@ -13,10 +13,9 @@ from urllib.parse import quote
 
 from . import _json
 from ._database import Database, check_outside, inside, invoke
-from ._errors import NoTransaction, OutcomeUnknown, Rejected, Replayed, UsageError
+from ._errors import Aborted, NoTransaction, OutcomeUnknown, Rejected, Replayed, UsageError
 from ._idempotency import key_of
 from ._ids import ID, id_at
-from ._late_lock import LateLockReport
 from ._model import (
     Duration,
     KeyOutcome,
@@ -34,7 +33,7 @@ from ._model import (
     wire_operation,
 )
 from ._nodes import Nodes, Scope, Unanswered
-from ._own import OwnBranch, OwnSettings
+from ._own import OwnBranch, OwnSettings, Reports
 from ._settings import log
 from ._slots import Slots
 from ._tx import COMPLETION_WAIT, FORGOTTEN, TRANSACTION_HEADER, AsyncTx, Attempt, Tx
@@ -90,6 +89,7 @@ class LocalSettings:
     late_constraints: bool = False
     untraced_additions: bool = False
     reserve_first_limit: int = 128
+    release_connections: bool = False
 
     def __post_init__(self) -> None:
         if type(self.reserve_first_limit) is not int or self.reserve_first_limit < 1:
@@ -107,7 +107,7 @@ class Protocol:
     ):
         self.nodes, self._io, self._own, self._trace = nodes, nodes.io, own, trace
         self._own_settings = own_settings
-        self._late_locks = LateLockReport()
+        self._reports = Reports()
         self.local = local
         self._slots: dict[str, Slots] = {}
         self._unordered_calls = itertools.count()
@@ -266,7 +266,7 @@ class Protocol:
                 view = await self._await_holder(scope.within(COMPLETION_WAIT), view)
                 raise Replayed(transaction_of(view, replayed=True))
             attempt = Attempt(self.nodes, scope, view["id"])
-            own = OwnBranch(self._own, locks, attempt, self._own_settings, self._late_locks) if self._own else None
+            own = OwnBranch(self._own, locks, attempt, self._own_settings, self._reports) if self._own else None
             try:
                 result = await self._attempt(attempt, own, function, idle)
             except Exception as error:
@@ -283,9 +283,12 @@ class Protocol:
                 fields["retry_of"] = attempt.id
             else:
                 await attempt.await_completion()
-                if own and own.hooks:
-                    await own.run_hooks(deadline)
+                if own:
+                    await own.finish_committed(deadline)
                 return result
+            finally:
+                if own:
+                    await own.finish("unknown")
 
     async def _begin(self, scope: Scope, fields: View) -> View:
         try:
@@ -322,15 +325,22 @@ class Protocol:
                     async with attempt.stop.enclosing(self._io.is_async):
                         result = await work(None)
         except BaseException:
-            if not attempt.abort():
-                await attempt.rollback()
+            await self._roll_back(attempt, own)
             raise
         try:
             await attempt.commit()
-        except Rejected:
-            await attempt.rollback()
+        except (Aborted, Rejected):
+            await self._roll_back(attempt, own)
             raise
         return result
+
+    async def _roll_back(self, attempt: Attempt, own: OwnBranch | None) -> None:
+        try:
+            if not attempt.abort():
+                await attempt.rollback()
+        finally:
+            if own:
+                await own.finish("aborted")
 
     async def join(
         self, headers: Mapping[str, str], function: Callable[[Any], Any], locks: Locks, deadline: Duration
@@ -343,11 +353,13 @@ class Protocol:
                 f"the request needs one valid {TRANSACTION_HEADER} header: its sender must add tx.headers()"
             )
         attempt = Attempt(self.nodes, self._scope(deadline), ids[0], joiner=self._own.service)
-        own = OwnBranch(self._own, locks, attempt, self._own_settings, self._late_locks)
+        own = OwnBranch(self._own, locks, attempt, self._own_settings, self._reports)
         try:
             with attempt.watched():
                 return await own.run(functools.partial(self._work, attempt, function))
         except BaseException as error:
+            if not own.maybe_prepared:
+                await own.finish("aborted")
             if self._own_settings.lenient_joins and not own.entered:
                 raise
             # If only the local work failed, the branch votes no by itself, and a retry of the request may still join.
@@ -356,6 +368,8 @@ class Protocol:
             if own.maybe_prepared and not attempt.abort() and isinstance(error, Exception):
                 raise OutcomeUnknown(attempt.id, "the local transaction may have been prepared") from error
             raise
+        finally:
+            await own.finish("aborted" if attempt.abort() else "unknown")
 
 
 def _is_complete(view: View) -> bool:

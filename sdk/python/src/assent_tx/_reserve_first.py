@@ -35,6 +35,11 @@ from ._tx import Attempt
 # The rest of the allowed time is for the block. Otherwise an overloaded pool would serve only calls that then expire.
 _SHARE_FOR_CONNECTING = 0.75
 _SETTING = "assent.reserved"
+_FIRST_STATEMENTS = {
+    "postgresql": f"SET LOCAL {_SETTING} = on",
+    "mysql": "SAVEPOINT assent_begun",
+    "mariadb": "SAVEPOINT assent_begun",
+}
 _NOT_MARKABLE, _MARKED_LATE = "AS011", "AS012"
 
 _ADVICE = "pass all operations to reserve_first, or use commit (atomic in Django) if they follow from the local work"
@@ -78,6 +83,9 @@ class Reserving(Deciding, typing.Protocol):
 
     async def begin(self, wait: Wait | None) -> None:
         """Take a connection, with `wait` if that can block, and set `added`."""
+
+    def start_with(self, statement: str) -> None:
+        """Run a statement before any of the block's. Call it through `run`."""
 
 
 class ReserveFirst(LocalCommit):
@@ -140,10 +148,8 @@ class ReserveFirst(LocalCommit):
             finally:
                 self._slots.free(self._slot)
             self._local.added.forbid(_ALREADY_SUBMITTED)
-            if self._local.added.dialect == "postgresql":
-                await self._execute(f"SET LOCAL {_SETTING} = on")
-            elif self._local.added.dialect in ("mysql", "mariadb"):
-                await self._execute("SAVEPOINT assent_begun")
+            if statement := _FIRST_STATEMENTS.get(self._local.added.dialect):
+                await self._local.run(lambda: self._local.start_with(statement))
             return transaction_of(self._prepared)
         except BaseException as error:
             await self._abandon(error)

@@ -12,7 +12,7 @@ from typing import Any
 from urllib.parse import parse_qsl
 
 from . import _json
-from ._database import EARLY_HOOKS, Database, Hook, inside, invoke, run_hooks, server_error
+from ._database import Database, Outcome, inside, invoke, server_error
 from ._errors import Refusal, UsageError, wire_refusal
 from ._fractions import Fractions, current_fractions
 from ._handlers import Action, Call, ExternalAction, ExternalCall, Handler, serving
@@ -347,33 +347,38 @@ class Service:
     ) -> View:
         local = await self._database.begin()
         failure: Exception | None = None
-        hooks: list[Hook] = []
+        outcome: Outcome = "aborted"
         try:
-            reply: View = _json.loads(await local.call("enter", request))
+            entered, _ = await local.enter("enter", request)
+            reply: View = _json.loads(entered)
             if not reply.get("work"):
                 await local.commit()
                 return reply
             try:
                 results = await work(local.start_work(), reply)
-                hooks = await local.end_work()
-                if hooks and phase == "prepare":  # even in one phase, which the handler cannot rely on
-                    raise UsageError(EARLY_HOOKS)
+                has_hooks = await local.end_work()
+                if has_hooks and phase == "prepare":  # even in one phase, which the handler cannot rely on
+                    raise local.hooks_error()
                 reply = _json.loads(
                     await local.call("seal", _text(results) if any(r is not None for r in results) else None)
                 )
                 if "prepare" in reply:
                     self._votes.put(branch, reply["body"])
+                    outcome = "unknown"
                     await local.prepare(reply["prepare"])
                 else:
                     await local.commit()
+                    outcome = "committed"
             except Exception as error:
                 failure = error
                 self._votes.remove(branch)
         finally:
-            await local.close()
+            try:
+                await local.close()
+            finally:
+                await local.finish(outcome)
         if failure:
             return await self._refuse(request, f"the {phase} of {branch}", failure)
-        await run_hooks(hooks, self._database.is_async)
         return reply
 
     async def _refuse(self, request: str, what: str, error: Exception) -> View:

@@ -1,7 +1,8 @@
 """Local commits for SQLAlchemy's sessions."""
 
 import functools
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from typing import Any, TypeAlias, TypeVar, Unpack, overload
 from weakref import WeakKeyDictionary
 
@@ -78,7 +79,8 @@ def commit(
     result is None, unless there is an `idempotency_key` or `locks`, which need at least one operation.
 
     `service` is the name of the agent that serves the session's database. If the session has several binds,
-    `bind_arguments` selects that database, as in `Session.connection`. The other binds are not included.
+    `bind_arguments` selects that database, as in `Session.connection`. The other binds are not included. If the session
+    sends reads to a replica, the database is the one to which it flushes.
     On MySQL and MariaDB, the session must run `SAVEPOINT assent_begun` before its first write.
 
     `before_commit` is called with the transaction and its results, after the submission. Keys are held meanwhile, so it
@@ -176,6 +178,23 @@ def flush_all(session: Session) -> None:
     raise UsageError(f"a flush hook still changes the session after {_MAX_FLUSHES} flushes")
 
 
+@contextmanager
+def routing_writes(session: Session) -> Iterator[None]:
+    """Make `get_bind` route as for a write. SQLAlchemy's manual has that method recognize a write by this flag."""
+    flushing, session._flushing = session._flushing, True
+    try:
+        yield
+    finally:
+        session._flushing = flushing
+
+
+def deciding_bind(session: Session, bind_arguments: dict[str, Any] | None) -> Engine | Connection:
+    """Return the bind whose COMMIT decides."""
+    arguments = dict(bind_arguments or {})
+    with routing_writes(session):
+        return arguments.pop("bind", None) or session.get_bind(**arguments)
+
+
 def unscoped(session: AnySession) -> Session:
     current = session() if isinstance(session, scoped_session) else session
     if not isinstance(current, Session):
@@ -196,7 +215,7 @@ def _add(session: Session, addition: Addition, bind_arguments: dict[str, Any] | 
     check_outside()  # a branch is prepared without a commit, which would lose the operations
     if session.twophase:
         raise UsageError("operations cannot be added to a session with twophase=True: pass them to commit")
-    connection = session.connection(dict(bind_arguments or {}))
+    connection = session.connection({"bind": deciding_bind(session, bind_arguments)})
     added = added_to(connection)
     added.check_open()
     if not session._flushing:  # a savepoint in plain SQL must undo the pending objects along with the operations
@@ -216,6 +235,12 @@ def added_to(connection: Connection) -> Added:
         dialect = connection.dialect.name
         _added[transaction] = Added(dialect, Counter() if dialect == "postgresql" else traces_for(dialect))
     return _added[transaction]
+
+
+def set_added(connection: Connection, added: Added) -> None:
+    transaction = connection.get_transaction()
+    assert transaction
+    _added[transaction] = added
 
 
 def _find(connection: Connection) -> Added | None:
@@ -274,15 +299,16 @@ class DecidingSession:
     def _commit(self, prepare: Callable[[], Coro[None]], rehearsal: bool) -> None:
         session = self._session
         self._check_usable()
-        session.flush()
-        self._connection = session.connection(self._bind_arguments)
+        self._connection = session.connection({"bind": deciding_bind(session, self._bind_arguments)})
         outermost = self._connection.get_transaction()
         assert outermost
         self.added = added_to(self._connection)
-        self.added.last = Addition(list(self._operations), self._before_commit)
 
-        def last_listener(_: Session) -> None:  # the application's listeners may write, so they must come first
+        # The application's listeners must come first: they may write, and they expect to see unflushed changes.
+        def last_listener(_: Session) -> None:
             if not session.in_nested_transaction():
+                session.flush()  # a generator of operations may read generated ids
+                self.added.last = Addition(list(self._operations), self._before_commit)
                 (await_only if self._is_async else block)(prepare())
                 del _added[outermost]  # allows the commit
 
@@ -308,6 +334,9 @@ class DecidingSession:
                 "if session.commit() ran first, its work is stored without these operations, so remove that call; "
                 "after a failed commit, repeat its work too"
             )
+
+    def keeps_connection(self) -> bool:
+        return False  # a session that is bound to a Connection never owned it
 
     def disconnect(self) -> None:
         if self._connection.invalidated or self._connection.closed:

@@ -1,6 +1,7 @@
 """Reserving first, for SQLAlchemy's sessions.
 
 A session cannot abandon its wait for the pool. So the SDK takes the connection, and lends it to one transaction.
+The session gets it at its first use, as it would from the pool, so the block can still choose execution options.
 """
 
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
@@ -13,9 +14,10 @@ from contextlib import (
 )
 from typing import Any, Unpack
 
-from sqlalchemy import Connection, Engine, QueuePool, event
+from sqlalchemy import Connection, Engine, QueuePool, RootTransaction, event
 from sqlalchemy.orm import Session
 
+from ._added import Added
 from ._checkout import Wait, in_task, in_thread
 from ._client import AsyncClient, Client
 from ._errors import UsageError
@@ -29,11 +31,13 @@ from ._sqlalchemy_commit import (
     AnyAsyncSession,
     AnySession,
     DecidingSession,
-    added_to,
+    deciding_bind,
     reserved,
+    set_added,
     sync_session,
     unscoped,
 )
+from ._traces import Traces
 
 
 def reserve_first(
@@ -99,15 +103,16 @@ def _reject_next_commit(session: Session) -> None:
     event.listen(session, "before_commit", reject, once=True)
 
 
-def _is_autocommit(connection: Connection) -> bool:
+def _reject_autocommit(connection: Connection) -> None:
     driver: Any = connection.connection.dbapi_connection
-    return (driver.get_autocommit() if hasattr(driver, "get_autocommit") else getattr(driver, "autocommit", 0)) is True
+    if (driver.get_autocommit() if hasattr(driver, "get_autocommit") else getattr(driver, "autocommit", 0)) is True:
+        raise UsageError("reserve_first needs a transaction, so the isolation level cannot be AUTOCOMMIT")
 
 
 class _ReservingSession(DecidingSession):
     def __init__(self, client: Client[Any] | AsyncClient[Any], session: Session, bind_arguments: dict[str, Any] | None):
         super().__init__(session, bind_arguments, (), None, is_async=isinstance(client, AsyncClient))
-        self._bind: Engine | Connection = self._bind_arguments.get("bind") or session.get_bind(**self._bind_arguments)
+        self._bind = deciding_bind(session, bind_arguments)
         has_joined = isinstance(self._bind, Connection) and self._bind.in_transaction()
         if session.in_transaction() or (has_joined and not isinstance(client, Recorder | AsyncRecorder)):
             raise UsageError(
@@ -116,6 +121,8 @@ class _ReservingSession(DecidingSession):
             )
         self._guards, self._lent = ExitStack(), ExitStack()
         self._has_begun = self._tried_to_commit = False
+        self._outermost: RootTransaction | None = None  # set once the session has the connection
+        self._first_statement: str | None = None
 
     def has_connection(self) -> bool:
         return isinstance(self._bind, Connection)
@@ -137,17 +144,44 @@ class _ReservingSession(DecidingSession):
 
     def _begin(self) -> None:
         session = self._session
-        session.begin()
+        self._transaction = session.begin()
         self._has_begun = True
         self._bind_arguments = {"bind": self._connection}
-        session.connection(dict(self._bind_arguments))  # the session now uses it in place of its engine
-        if _is_autocommit(self._connection):
-            raise UsageError("reserve_first needs a transaction, so the isolation level cannot be AUTOCOMMIT")
-        self._outermost = self._connection.get_transaction()
-        self.added = reserved[session] = added_to(self._connection)
+        # It only rejects additions, so it needs no traces.
+        self.added = reserved[session] = Added(self._connection.dialect.name, Traces())
         self._guards.callback(reserved.pop, session)
         event.listen(session, "before_commit", self._reject_commit)
         self._guards.callback(event.remove, session, "before_commit", self._reject_commit)
+        self._lend_at_first_use()
+        if isinstance(self._bind, Connection):  # the block may use that connection without the session
+            session.connection({"bind": self._bind})
+        _reject_autocommit(self._connection)
+
+    def _lend_at_first_use(self) -> None:
+        transaction: Any = self._transaction
+        connection_for_bind = transaction._connection_for_bind  # savepoints and flushes also end up here
+
+        def lend(bind: Engine | Connection, execution_options: object) -> Any:
+            if bind not in (self._bind, self._connection):
+                return connection_for_bind(bind, execution_options)
+            del transaction._connection_for_bind
+            connection = connection_for_bind(self._connection, execution_options)
+            self._start()
+            return connection
+
+        transaction._connection_for_bind = lend
+
+    def _start(self) -> None:
+        self._outermost = self._connection.get_transaction()
+        set_added(self._connection, self.added)
+        _reject_autocommit(self._connection)
+        if self._first_statement:
+            self.execute(self._first_statement)
+
+    def start_with(self, statement: str) -> None:
+        self._first_statement = statement
+        if self._outermost:
+            self.execute(statement)
 
     def _reject_commit(self, session: Session) -> None:
         """Also covers a transaction that follows a rollback, whose rows would be stored without the operations."""
@@ -158,7 +192,8 @@ class _ReservingSession(DecidingSession):
     async def commit(self, prepare: Callable[[], Coro[None]], *, rehearsal: bool) -> None:
         self._guards.close()
         is_open = self._session.in_transaction() and self._session.is_active
-        if self._tried_to_commit or not (is_open and self._outermost and self._outermost.is_active):
+        has_ended = not self._transaction.is_active or (self._outermost and not self._outermost.is_active)
+        if self._tried_to_commit or has_ended or not is_open:
             raise UsageError(ENDED)
         await super().commit(prepare, rehearsal=rehearsal)
         await self.run(self._lent.close)

@@ -19,7 +19,7 @@ _COUNTERS = (
 )
 # No such savepoint, no transaction and a failed transaction on PostgreSQL. No such savepoint on MySQL and on SQLite.
 _LACKS_SAVEPOINT = ("3B001", "25P01", "25P02", 1305, "SQLITE_ERROR")
-_SAVEPOINT = re.compile(
+SAVEPOINT = re.compile(
     r"""\s* (?: SAVEPOINT | (?P<rollback> ROLLBACK \s+ (?:WORK\s+)? TO (?:\s+SAVEPOINT)? ) )
         \s+ [`"]? (?P<name>\w+) [`"]? \s* (?: /\* [^*]* \*/ )? [\s;]*""",
     re.ASCII | re.IGNORECASE | re.VERBOSE,
@@ -51,7 +51,7 @@ class Traces:
 
     def follow(self, statement: str, count: int) -> None:
         """Note a statement that has succeeded after `count` additions."""
-        match = _SAVEPOINT.fullmatch(statement)
+        match = SAVEPOINT.fullmatch(statement)
         if not match:
             return
         name = match["name"].lower()

@@ -28,6 +28,7 @@ from ._model import (
 )
 from ._nodes import Nodes, Scope, Unanswered
 from ._overload import NewWork
+from ._savepoints import Savepoints
 from ._settings import log
 from ._stop import Stop
 
@@ -55,6 +56,7 @@ class Attempt:
         self.sent_step = False
         self.db: Any = None
         self.snapshot: Snapshot | None = None  # of an own branch above READ COMMITTED
+        self.savepoints = Savepoints()  # an own branch replaces these with its local transaction's
         self.open = True  # the function has not returned
         self.view: View | None = None  # the latest that reported a decision
         self._numbers = itertools.count(1)
@@ -355,7 +357,13 @@ class _Handle(Generic[DB]):
         return {TRANSACTION_HEADER: self.id}
 
     def _do(self, pick: Callable[[list[Any]], T], *operations: Operation) -> Coro[T]:
-        return self._attempt.step("operations", "operations", [wire_operation(op) for op in operations], pick)
+        accepted = self._attempt.savepoints.note_step()
+
+        def accept(results: list[Any]) -> T:
+            accepted.extend(operations)
+            return pick(results)
+
+        return self._attempt.step("operations", "operations", [wire_operation(op) for op in operations], accept)
 
     def _lock(self, service: str, locks: Iterable[str | Lock]) -> Coro[None]:
         items = [{"service": service, "key": lock.key, "mode": lock.mode} for lock in lock_list(locks)]
@@ -392,6 +400,8 @@ class Tx(_Handle[DB]):
 
         Defer only the final writes, preferably in one `do`. If anything later in the transaction may use the data,
         including a service that you call, write with `now`.
+
+        If a savepoint around the call is rolled back, the transaction fails with `UsageError`.
         """
         block(self._do(_nothing, Operation(service, payload, locks=locks)))
 

@@ -2,7 +2,7 @@
 
 import threading
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from typing import Any
 
@@ -15,7 +15,19 @@ from django.views.decorators.csrf import csrf_exempt
 
 from ._admission import Admission, admission_for
 from ._checkout import Wait
-from ._database import Database, Hook, Local, SwallowedError, check_open, is_standby
+from ._database import (
+    Database,
+    Hook,
+    Local,
+    Outcome,
+    SwallowedError,
+    check_open,
+    invoke,
+    is_standby,
+    logging_hook_errors,
+)
+from ._django_atomic import Hooks, roll_back
+from ._django_caches import cache_awaiting_commit
 from ._django_commit import Submission, atomic, current_submission
 from ._django_counters import protect_counters
 from ._django_pool import connect
@@ -23,6 +35,7 @@ from ._django_requests import AtomicRequests
 from ._django_reserve import reserve_first
 from ._errors import UsageError
 from ._io import watch_forks
+from ._savepoints import Savepoints
 from ._schema import SUPPORTED
 from ._web import MAX_BODY, Request, Response
 
@@ -38,20 +51,21 @@ __all__ = [
 
 
 def _call(connection: BaseDatabaseWrapper, function: str, *arguments: str | None) -> str:
-    return _query(connection, f"SELECT assent_v1.{function}({', '.join(['%s'] * len(arguments))})", *arguments)
+    statement = f"SELECT assent_v1.{function}({', '.join(['%s'] * len(arguments))})"
+    return _query(connection, statement, *arguments)[0]
 
 
-def _query(connection: BaseDatabaseWrapper, statement: str, *arguments: str | None) -> str:
+def _query(connection: BaseDatabaseWrapper, statement: str, *arguments: str | None) -> Sequence[str]:
     try:
         with connection.cursor() as cursor:
             cursor.execute(statement, arguments)
-            reply: str = cursor.fetchone()[0]
+            row: Sequence[str] = cursor.fetchone()
     except Exception as error:
         if is_standby(error):
             connection.connection.close()  # the driver's, so that a pool drops it too
             connection.close()
         raise
-    return reply
+    return row
 
 
 def _address(connection: BaseDatabaseWrapper) -> list[str]:
@@ -63,10 +77,13 @@ class Django(Database[BaseDatabaseWrapper]):
 
     The handle is that database's connection. Unless `using` is the default alias, queries must select it, with
     `using()` or a router. `service` is needed for own branches: it is the name of the agent that serves this database.
+
+    A join or an operation cannot invalidate a query cache after the commit, so it fails if it writes to a cached table.
+    With `ignore_caches`, it invalidates before the commit, and the cache may keep old rows.
     """
 
-    def __init__(self, using: str = DEFAULT_DB_ALIAS, *, service: str | None = None):
-        self.service, self._using = service, using
+    def __init__(self, using: str = DEFAULT_DB_ALIAS, *, service: str | None = None, ignore_caches: bool = False):
+        self.service, self._using, self._ignores_caches = service, using, ignore_caches
 
     @property
     def pool_size(self) -> int | None:  # type: ignore[override]  # lazy, because settings may not be loaded yet
@@ -93,12 +110,12 @@ class Django(Database[BaseDatabaseWrapper]):
         return connection
 
     def dedicated(self) -> "Django":
-        return _Dedicated(self._using)
+        return _Dedicated(self._using, self._ignores_caches)
 
     async def begin(self, wait: Wait | None = None) -> Local[BaseDatabaseWrapper]:
         if wait:
             await connect(connections[self._using], wait)
-        return _Local(self._connection())
+        return _Local(self._connection(), self._ignores_caches)
 
     async def call(self, function: str, *arguments: str) -> str:
         return _call(self._connection(), function, *arguments)
@@ -120,8 +137,8 @@ class Django(Database[BaseDatabaseWrapper]):
 class _Dedicated(Django):
     """Points the alias at the participant's pool during a call. Without pooling, each thread has its own connection."""
 
-    def __init__(self, using: str):
-        super().__init__(using)
+    def __init__(self, using: str, ignore_caches: bool):
+        super().__init__(using, ignore_caches=ignore_caches)
         self.after_fork()
         watch_forks(self)
 
@@ -163,21 +180,30 @@ class _Dedicated(Django):
 
 
 class _Local(Local[BaseDatabaseWrapper]):
-    def __init__(self, connection: BaseDatabaseWrapper):
+    """The `atomic` block of a prepared branch stays open until `finish`, so that query caches see the real outcome."""
+
+    def __init__(self, connection: BaseDatabaseWrapper, ignores_caches: bool):
         self._connection, self._atomic, self._guard = connection, ExitStack(), ExitStack()
         self._atomic.enter_context(transaction.atomic(connection.alias, durable=True))
-        self.driver = connection.connection
+        self.driver, self.savepoints = connection.connection, Savepoints()
+        self._ignores_caches = ignores_caches
+        self._pending_hooks = Hooks(connection)
+        self._hooks: list[Hook] = []
+        self._waiting_cache: str | None = None
+        self._is_prepared = False
 
     async def call(self, function: str, argument: str | None) -> str:
         return _call(self._connection, function, argument)
 
-    async def enter_own(self, ticket: str) -> str:
-        statement = "SELECT current_setting('transaction_isolation'), assent_v1.enter_own(%s)"
-        return _query(self._connection, statement, ticket)
+    async def enter(self, function: str, argument: str) -> tuple[str, str]:
+        statement = f"SELECT current_setting('transaction_isolation'), assent_v1.{function}(%s)"
+        level, reply = _query(self._connection, statement, argument)
+        return reply, level
 
     def start_work(self, check: Hook | None = None) -> BaseDatabaseWrapper:
         def guard(execute: Callable[..., Any], *arguments: Any) -> Any:
             check_open(self.driver, check)
+            self.savepoints.follow(arguments[0])
             return execute(*arguments)
 
         def reject(*_: Any) -> Any:
@@ -191,26 +217,57 @@ class _Local(Local[BaseDatabaseWrapper]):
             self._guard.enter_context(default.execute_wrapper(reject))
         return self._connection
 
-    async def end_work(self) -> list[Hook]:
+    async def end_work(self) -> bool:
         self._guard.close()
         if self._connection.needs_rollback:
             raise SwallowedError("the work ignored an error inside atomic(), or called set_rollback(True)")
-        hooks, self._connection.run_on_commit = self._connection.run_on_commit, []
-        return [hook[1] for hook in hooks]
+        self._hooks = [hook[1] for hook in self._pending_hooks.take()]
+        if not self._ignores_caches:
+            self._waiting_cache = cache_awaiting_commit(self._connection.alias)
+        return bool(self._hooks or self._waiting_cache)
+
+    def hooks_error(self) -> UsageError:
+        if self._hooks:
+            return super().hooks_error()
+        return UsageError(
+            f"{self._waiting_cache} would keep old rows, because a join or an operation ends before the commit, and so "
+            "cannot invalidate them: exclude the tables that it writes from the cache, use an action, "
+            "or pass ignore_caches=True to the adapter"
+        )
 
     async def prepare(self, statement: str) -> None:
         with self._connection.cursor() as cursor:
             cursor.execute(statement)
+        self._is_prepared = True
 
     async def commit(self) -> None:
-        self._atomic.close()
+        committed = threading.Event()
+        self._connection.run_on_commit.insert(0, (set(), committed.set, False))
+        try:
+            self._atomic.close()
+        except Exception:
+            if not committed.is_set():
+                raise
+            with logging_hook_errors("committed"):  # a cache has failed, and not the COMMIT
+                raise
 
     async def close(self) -> None:
         self._guard.close()
-        if self._connection.in_atomic_block:
-            self._connection.set_rollback(True)
         with suppress(Exception):  # Django has closed the connection if its rollback failed
-            self._atomic.close()
+            if self._is_prepared:
+                self.driver.rollback()  # resets the driver, so that the end of the block sends nothing
+            else:
+                roll_back(self._atomic)
+
+    async def finish(self, outcome: Outcome) -> None:
+        with logging_hook_errors(outcome):
+            if outcome == "aborted":
+                roll_back(self._atomic)
+            else:  # an invalidation is harmless even if the transaction then aborts
+                self._atomic.close()
+        for hook in self._hooks if outcome == "committed" else ():
+            with logging_hook_errors(outcome):
+                await invoke(False, hook)
 
 
 def _urls(serve: Callable[[Request], Response]) -> list[URLPattern]:

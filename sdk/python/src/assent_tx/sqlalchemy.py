@@ -3,26 +3,30 @@
 import asyncio
 import copy
 import functools
-from collections.abc import Callable
+import itertools
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from inspect import getmembers_static, iscoroutinefunction
 from typing import Any, Self, TypeVar
 
-from sqlalchemy import Connection, Engine, QueuePool, TextClause, __version__, event, inspect, text
+from sqlalchemy import Connection, Engine, QueuePool, TextClause, __version__, event, text
 from sqlalchemy.engine.interfaces import ExceptionContext, IsolationLevel
 from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession, async_sessionmaker
-from sqlalchemy.orm import Session, SessionTransaction, SessionTransactionOrigin, sessionmaker
+from sqlalchemy.orm import Session, sessionmaker
 from sqlalchemy.util import await_only, greenlet_spawn
 
 from ._admission import admission_for
 from ._checkout import Wait, in_task, in_thread
-from ._database import DB, EARLY_HOOKS, Database, Hook, Local, SwallowedError, WorkEnded, check_open, is_standby
+from ._database import DB, Database, Hook, Local, Outcome, check_open, is_standby
 from ._errors import UsageError
 from ._io import spawn, watch_forks
+from ._savepoints import Savepoints
 from ._schema import SUPPORTED
-from ._sqlalchemy_commit import add, async_add, async_commit, commit, flush_all
+from ._settings import log
+from ._sqlalchemy_commit import add, async_add, async_commit, commit
 from ._sqlalchemy_pool import DedicatedPool
 from ._sqlalchemy_reserve import async_reserve_first, reserve_first
+from ._sqlalchemy_session import BranchSession, begin_commit, branch_class, finish, forget_connection
 from ._stop import finish_cancellation
 
 __all__ = [
@@ -41,9 +45,10 @@ T = TypeVar("T")
 _CANCEL_WAIT = 5.0
 # These versions may return a branch's connection to the pool without autocommit, so later writes would be lost.
 _FORGETS_AUTOCOMMIT = __version__ in {f"2.0.{patch}" for patch in range(22)}
-_OTHER_BIND = (
-    "the session routes this statement to another bind, which is outside the branch: "
-    "make that database a participant, or read it through a session of its own"
+_STRICT_LEVELS = ("REPEATABLE READ", "SERIALIZABLE")
+_ISOLATION_LOWERED = (
+    "ISOLATION_LOWERED: branches run at READ COMMITTED, although their session's default is %s: pass that level as "
+    "isolation_level to create_engine, or keep READ COMMITTED with ignore_default_isolation=True on the adapter"
 )
 
 
@@ -52,29 +57,32 @@ def _select(function: str, count: int) -> TextClause:
     return text(f"SELECT assent_v1.{function}({', '.join(f':p{i}' for i in range(count))})")
 
 
-_ENTER_OWN = text("SELECT current_setting('transaction_isolation'), assent_v1.enter_own(:p0)")
+@functools.cache
+def _select_with_levels(function: str) -> TextClause:
+    levels = "current_setting('transaction_isolation'), current_setting('default_transaction_isolation')"
+    return text(f"SELECT {levels}, assent_v1.{function}(:p0)")
 
 
 def _call(connection: Connection, function: str, *arguments: str | None) -> str:
-    return _query(connection, _select(function, len(arguments)), *arguments)
+    reply: str = _query(connection, _select(function, len(arguments)), *arguments)[0]
+    return reply
 
 
-def _query(connection: Connection, statement: TextClause, *arguments: str | None) -> str:
+def _query(connection: Connection, statement: TextClause, *arguments: str | None) -> Sequence[Any]:
     try:
-        reply: str = connection.scalar(statement, {f"p{i}": a for i, a in enumerate(arguments)})
+        return connection.execute(statement, {f"p{i}": a for i, a in enumerate(arguments)}).one()
     except Exception as error:
         if is_standby(error):
             connection.invalidate()
         raise
-    return reply
 
 
 _working: dict[Connection, "_Local[Any]"] = {}  # those that the user's code holds
 
 
-def _guard(connection: Connection, *_: Any) -> None:
+def _guard(connection: Connection, _: object, statement: str, *__: Any) -> None:
     if local := _working.get(connection):
-        local.start_statement()
+        local.start_statement(statement)
 
 
 def _end_statement(connection: Connection | None, *_: Any) -> None:
@@ -87,89 +95,6 @@ def _fail_statement(context: ExceptionContext) -> None:
     local = _working.get(context.connection) if context.connection else None
     if local and isinstance(context.original_exception, asyncio.CancelledError):
         await_only(finish_cancellation(local.driver))  # SQLAlchemy is about to drop the connection
-
-
-def _reject_early_hooks(session: Session) -> None:
-    if session.dispatch.after_commit and not session.in_nested_transaction():
-        raise UsageError(f"call flush() instead of commit(): {EARLY_HOOKS}")
-
-
-def _check_attach(session: "_BranchSession", instance: object) -> None:
-    session.check_usable()
-    # After a retry, it would look as if its INSERT or UPDATE had been stored.
-    if inspect(instance, raiseerr=True).has_identity:
-        raise UsageError(
-            f"this {type(instance).__name__} belongs to another session, or to an attempt that was rolled back: "
-            "create or load it inside the function, or use merge()"
-        )
-
-
-def _check_connection(session: Session, _: SessionTransaction, connection: Connection) -> None:
-    if connection is not session.bind:  # Session.connection() can bypass get_bind
-        raise UsageError(_OTHER_BIND)
-
-
-def _same_target(bind: object, engine: Engine) -> bool:
-    """Whether a bind is the engine, or a copy without options such as schema_translate_map that redirect statements."""
-    if bind is engine:
-        return True
-    if not isinstance(bind, Engine) or bind.pool is not engine.pool:
-        return False
-    ignored = dict.fromkeys(("isolation_level", "logging_token"))
-    return {**bind.get_execution_options(), **ignored} == {**engine.get_execution_options(), **ignored}
-
-
-def _note_rollback(session: "_BranchSession", transaction: SessionTransaction) -> None:
-    # A block that the user began may roll back, because it holds only its own work.
-    session.discarded |= transaction.origin is SessionTransactionOrigin.AUTOBEGIN
-
-
-class _BranchSession(Session):
-    """Precedes the user's class, and keeps its work from being lost silently."""
-
-    discarded = False
-    flushed = False  # for the last time, so later work would be lost
-    coroutines: list[Any]  # those that its AsyncSession has returned
-    branch_engine: Engine
-    ignores_binds = False
-
-    def check_usable(self) -> None:
-        if self.flushed:
-            raise UsageError("the session was used after its function had returned")
-
-    def get_bind(self, *args: Any, **kwargs: Any) -> Engine | Connection:
-        self.check_usable()
-        assert self.bind
-        if not self.ignores_binds and not self._routes_to_branch(args, kwargs):
-            # A read for a replica must see the branch's writes, so route it again as a write. This flag is how
-            # SQLAlchemy's manual has get_bind recognize one.
-            flushing, self._flushing = self._flushing, True
-            try:
-                if not self._routes_to_branch(args, kwargs):
-                    raise UsageError(_OTHER_BIND)
-            finally:
-                self._flushing = flushing
-        return self.bind
-
-    def _routes_to_branch(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
-        bind = super().get_bind(*args, **kwargs)
-        return bind is self.bind or _same_target(bind, self.branch_engine)
-
-    def rollback(self) -> None:
-        self.discarded |= self.in_transaction()
-        super().rollback()
-
-    def close(self) -> None:
-        self.discarded |= self.in_transaction()
-        super().close()
-
-    def reset(self) -> None:
-        self.discarded |= self.in_transaction()
-        super().reset()
-
-    def invalidate(self) -> None:
-        self.discarded |= self.in_transaction()
-        super().invalidate()
 
 
 def _tracking(session_class: type[AsyncSession]) -> type[AsyncSession]:
@@ -215,18 +140,14 @@ class _Adapter(Database[DB]):
             raise UsageError("a branch needs a local transaction, so its isolation level cannot be AUTOCOMMIT")
         self.service, self._engine, self._isolation = service, engine, isolation
         self._pool: DedicatedPool | None = None
+        self._lowered_branches = itertools.count()
+        self._is_sessionmaker = isinstance(factory, sessionmaker)
         session_class, self._session_options = _unpack(factory, options)
         overflow = getattr(engine.pool, "_max_overflow", 0)
         limited = isinstance(engine.pool, QueuePool) and engine.pool.size() > 0 and overflow >= 0
         self.pool_size = engine.pool.size() + overflow if limited and isinstance(engine.pool, QueuePool) else None
         self.admission = admission_for(engine.pool, self.pool_size) if self.pool_size else None
-        # The listeners of this subclass affect no other code.
-        self._session_class: type[_BranchSession] = type(session_class.__name__, (_BranchSession, session_class), {})
-        self._session_class.branch_engine = engine
-        event.listen(self._session_class, "before_commit", _reject_early_hooks)
-        event.listen(self._session_class, "before_attach", _check_attach)
-        event.listen(self._session_class, "after_begin", _check_connection)
-        event.listen(self._session_class, "after_soft_rollback", _note_rollback)
+        self._session_class = branch_class(session_class, engine)
         event.listen(engine, "before_cursor_execute", _guard)
         if self.is_async:
             event.listen(engine, "after_cursor_execute", _end_statement)
@@ -245,6 +166,7 @@ class _Adapter(Database[DB]):
     def dedicated(self) -> Self:
         adapter = copy.copy(self)
         adapter._pool = DedicatedPool(self._engine)
+        adapter._lowered_branches = itertools.count()
         watch_forks(adapter)
         return adapter
 
@@ -262,9 +184,23 @@ class _Adapter(Database[DB]):
             raise UsageError("own branches on an engine with AUTOCOMMIT need SQLAlchemy 2.0.22 or later")
         default = None if self._ignores_default_isolation else connection.default_isolation_level
         usual = connection.get_execution_options().get("isolation_level") or default or ""
-        stricter = usual.upper().replace("_", " ") in ("REPEATABLE READ", "SERIALIZABLE")
+        stricter = usual.upper().replace("_", " ") in _STRICT_LEVELS
         level: Any = usual if stricter and self._isolation == "READ COMMITTED" else self._isolation
         return connection.execution_options(isolation_level=level)
+
+    def _check_level(self, connection: Connection, level: str, default: str) -> None:
+        """Warn once of a default that the engine has missed, because it reads that only from its first connection."""
+        if level != "read committed" or default.upper() not in _STRICT_LEVELS or self._ignores_default_isolation:
+            return
+        of_engine = getattr(connection.dialect, "_on_connect_isolation_level", None)
+        chosen = self._engine.get_execution_options().get("isolation_level") or of_engine
+        if chosen in (None, "AUTOCOMMIT") and next(self._lowered_branches) == 0:
+            log.warning(_ISOLATION_LOWERED, default.upper())
+
+    def _new_session(self, connection: Connection) -> BranchSession:
+        if self._is_sessionmaker:  # its class may have other positional parameters, as Flask-SQLAlchemy's does
+            return self._session_class(bind=connection, **self._session_options)
+        return self._session_class(connection, **self._session_options)
 
     async def begin(self, wait: Wait | None = None) -> Local[DB]:
         pool: Any = self._engine.pool
@@ -294,49 +230,48 @@ class _Adapter(Database[DB]):
 class _Local(Local[DB]):
     def __init__(self, adapter: _Adapter[DB], connection: Connection):
         self._adapter, self._connection, self._run = adapter, connection, adapter._run
-        self._session = adapter._session_class(connection, **adapter._session_options)
+        self._session = adapter._new_session(connection)
+        self.savepoints = self._session.branch_savepoints = Savepoints()
         self._session.coroutines = []
         self.driver = connection.connection.driver_connection
         self.executing: set[Any] = set()  # the tasks whose statements are in progress
         self._check: Hook | None = None
+        self._has_worked = False
+        self._closing: asyncio.Task[None] | None = None
 
     async def call(self, function: str, argument: str | None) -> str:
         return await self._run(lambda: _call(self._connection, function, argument))
 
-    async def enter_own(self, ticket: str) -> str:
-        return await self._run(lambda: _query(self._connection, _ENTER_OWN, ticket))
+    async def enter(self, function: str, argument: str) -> tuple[str, str]:
+        statement = _select_with_levels(function)
+        level, default, reply = await self._run(lambda: _query(self._connection, statement, argument))
+        self._adapter._check_level(self._connection, level, default)
+        return reply, level
 
     def start_work(self, check: Hook | None = None) -> DB:
         _working[self._connection] = self
         self._check = check
+        self._has_worked = True
         return self._adapter._handle(self._session)
 
-    def start_statement(self) -> None:
+    def start_statement(self, statement: str) -> None:
         check_open(self.driver, self._check)
+        self.savepoints.follow(statement)
         if self._adapter.is_async:
             self.executing.add(asyncio.current_task())
 
-    async def end_work(self) -> list[Hook]:
+    async def end_work(self) -> bool:
         session = self._session
 
         def flush() -> None:
             for coroutine in session.coroutines:
                 if coroutine.cr_frame:
                     raise UsageError(f"{coroutine.__qualname__}() was not awaited, so the work is rolled back")
-            if not session.is_active:
-                raise SwallowedError
-            if session.discarded:
-                raise WorkEnded("rollback() or close() discarded the session's work: raise, or use begin_nested()")
-            for listener in list(session.dispatch.before_commit):
-                if listener is not _reject_early_hooks:
-                    listener(session)
-            flush_all(session)
-            session.flushed = True
+            begin_commit(session)
 
         await self._run(flush)
         del _working[self._connection]
-        hooks = [functools.partial(listener, session) for listener in session.dispatch.after_commit]
-        return [functools.partial(self._run, hook) if self._adapter.is_async else hook for hook in hooks]
+        return bool(session.dispatch.after_commit)
 
     async def prepare(self, statement: str) -> None:
         def run() -> None:
@@ -353,13 +288,12 @@ class _Local(Local[DB]):
         def run() -> None:
             _working.pop(self._connection, None)
             try:
-                self._connection.close()  # first, because the session's savepoint may no longer exist
+                self._connection.close()
             except Exception:
                 with suppress(Exception):
                     self._connection.invalidate()
                     self._connection.close()
-            self._session.close()  # leaves the objects readable, which a rollback would not
-            self._session.flushed = True
+            forget_connection(self._session)
 
         async def run_async(caller: object) -> None:
             # The rollback would wait for the statement of a task that the work has left behind, as gather() does.
@@ -370,9 +304,23 @@ class _Local(Local[DB]):
             await self._run(run)
 
         if self._adapter.is_async:
-            await asyncio.shield(spawn(run_async(asyncio.current_task())))
+            self._closing = spawn(run_async(asyncio.current_task()))
+            await asyncio.shield(self._closing)
         else:
             run()
+
+    async def finish(self, outcome: Outcome) -> None:
+        async def run() -> None:
+            if self._closing:  # a cancellation may have ended the wait in `close`
+                await self._closing
+            await self._run(lambda: finish(self._session, outcome))
+
+        if not self._has_worked:
+            return
+        if self._closing and not self._closing.done():
+            await asyncio.shield(spawn(run()))
+        else:
+            await run()
 
 
 class SQLAlchemy(_Adapter[Session]):
