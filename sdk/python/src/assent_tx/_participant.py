@@ -58,7 +58,8 @@ class Participant(Generic[DB]):
         max_concurrency: How many handlers may run at once. It must be less than the number of connections and, under
             WSGI, of threads, or commits can starve. Default: four fifths of the pool, or 32 without one. External
             actions do not count.
-        lock_timeout: How long a handler waits for a database lock before the branch votes a retryable no.
+        lock_timeout: How long a handler waits for a database lock before the branch votes a retryable no. If a
+            function in the database could catch that timeout, the participant cancels the statement instead.
         decimals: Give the untyped fields of a model, such as a plain dict, a Decimal for each fraction. By default
             they get a float, and a call that then fails with a TypeError or AttributeError is repeated with Decimal.
         plain_results: Give each undo its result as plain JSON, instead of converting it to the annotated type.

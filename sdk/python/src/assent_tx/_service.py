@@ -17,8 +17,18 @@ from ._errors import Refusal, UsageError, wire_refusal
 from ._fractions import Fractions, current_fractions
 from ._handlers import Action, Call, ExternalAction, ExternalCall, Handler, serving
 from ._io import Coro, watch_forks
+from ._lock_watch import LockWatcher
 from ._model import View
-from ._schema import CHECK_PREPARED, CHECK_REVISION, OUTDATED, TABLES_MISSING, tables_missing
+from ._schema import (
+    CANNOT_WATCH,
+    CHECK_FAILOVER,
+    CHECK_PREPARED,
+    CHECK_WATCHING,
+    LOSES_VOTES,
+    OUTDATED,
+    TABLES_MISSING,
+    tables_missing,
+)
 from ._settings import log
 from ._signature import ACTION_HEADERS, Verifier
 from ._web import MAX_BODY, HTTPError, Request, Response
@@ -73,6 +83,7 @@ class Service:
         self._local_only, self._decimals = local_only, decimals
         self._plain_results = plain_results
         self._setup: View | None = None
+        self._watcher, self._can_watch = LockWatcher(name, database, lock_timeout), False
         self._warned_at = -math.inf
         self.after_fork()
         watch_forks(self)
@@ -89,7 +100,7 @@ class Service:
                 setup = _json.loads(await self._database.call("setup", _text(request)))
                 if self._operations:
                     await self._database.execute(CHECK_PREPARED)
-                await self._warn_if_outdated()
+                await self._check_revision()
                 self._setup = setup
             except Exception as error:
                 state, message = server_error(error)
@@ -100,14 +111,23 @@ class Service:
                 raise
         return self._setup
 
-    async def _warn_if_outdated(self) -> None:
+    async def _check_revision(self) -> None:
+        self._can_watch = await self._has_function(CHECK_WATCHING)
+        effects = [] if await self._has_function(CHECK_FAILOVER) else [LOSES_VOTES]
+        if not self._can_watch:
+            effects.append(CANNOT_WATCH)
+        if effects:
+            log.warning("%s: %s", self._name, OUTDATED.format(", and ".join(effects)))
+
+    async def _has_function(self, probe: str) -> bool:
         try:
-            await self._database.execute(CHECK_REVISION)
+            await self._database.execute(probe)
         except Exception as error:
             state, _ = server_error(error)
-            if state != "42883":
+            if not state:
                 raise
-            log.warning("%s: %s", self._name, OUTDATED)
+            return state != "42883"
+        return True
 
     async def serve(self, request: Request) -> Response:
         fractions = Fractions(as_decimal=self._decimals)
@@ -349,19 +369,20 @@ class Service:
         failure: Exception | None = None
         outcome: Outcome = "aborted"
         try:
-            entered, _ = await local.enter("enter", request)
+            entered, _ = await local.enter("enter_watched" if self._can_watch else "enter", request)
             reply: View = _json.loads(entered)
             if not reply.get("work"):
                 await local.commit()
                 return reply
             try:
-                results = await work(local.start_work(), reply)
-                has_hooks = await local.end_work()
-                if has_hooks and phase == "prepare":  # even in one phase, which the handler cannot rely on
-                    raise local.hooks_error()
-                reply = _json.loads(
-                    await local.call("seal", _text(results) if any(r is not None for r in results) else None)
-                )
+                async with self._watcher.watching(reply.get("watch")):
+                    results = await work(local.start_work(), reply)
+                    has_hooks = await local.end_work()
+                    if has_hooks and phase == "prepare":  # even in one phase, which the handler cannot rely on
+                        raise local.hooks_error()
+                    reply = _json.loads(
+                        await local.call("seal", _text(results) if any(r is not None for r in results) else None)
+                    )
                 if "prepare" in reply:
                     self._votes.put(branch, reply["body"])
                     outcome = "unknown"

@@ -1,0 +1,127 @@
+"""Ends a handler's overdue lock waits in a database where a function could catch the lock timeout.
+
+Such work runs without `lock_timeout`, and a second connection cancels its statement instead. No exception handler for
+OTHERS can catch that. sdk/sql/README.md describes the sequence.
+"""
+
+import contextvars
+import math
+import ssl
+import threading
+import time
+from collections.abc import AsyncIterator
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field
+from typing import Any
+
+from . import _json
+from ._database import Database, server_error
+from ._errors import Refusal
+from ._io import IO, AsyncIO, BlockingIO, block, watch_forks
+from ._model import View
+from ._settings import log
+
+_QUERY_CANCELED = "57014"
+_CHECK_THREADS = 2
+_STOP_WAIT = 1.0  # a check that takes longer is waiting for a connection, and will find no lock wait
+_LOG_INTERVAL = 60.0
+_CANNOT_CHECK = (
+    "%s cannot end an overdue lock wait, and logs that at most once a minute: its login role needs to read pg_locks "
+    "and to call pg_cancel_backend, and needs a free connection: %s"
+)
+
+
+class LockTimeout(Exception):
+    """Takes the place of the server's own error."""
+
+    sqlstate = "55P03"
+
+
+@dataclass
+class _Watch:
+    argument: str
+    stopped: Future[None] = field(default_factory=Future)
+    checked: Future[None] | None = None  # of the latest check
+    has_canceled: bool = False
+    lock: threading.Lock = field(default_factory=threading.Lock)  # no check may begin once the watch has stopped
+    running: threading.Lock = field(default_factory=threading.Lock)
+
+
+class LockWatcher:
+    """Watches the work of one participant, whose adapter keeps connections that blocked work cannot take."""
+
+    def __init__(self, name: str, database: Database[Any], lock_timeout: float):
+        self._name, self._database, self._lock_timeout = name, database, lock_timeout
+        io_class = AsyncIO if database.is_async else BlockingIO
+        self._io: IO = io_class(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))  # only for its timers
+        self._logged_at = -math.inf
+        self.after_fork()
+        watch_forks(self)
+
+    def after_fork(self) -> None:
+        self._threads = ThreadPoolExecutor(_CHECK_THREADS, "assent-locks")  # they start on demand
+
+    @asynccontextmanager
+    async def watching(self, argument: str | None) -> AsyncIterator[None]:
+        """Enclose work whose reply may have had a `watch`. Leave the block before the local transaction ends."""
+        if argument is None:
+            yield
+            return
+        watch = _Watch(argument)
+        # The checks must not inherit the call's context, which may select a tenant.
+        cancel_timer = contextvars.Context().run(self._io.every, self._lock_timeout, lambda: self._run(watch))
+        try:
+            try:
+                yield
+            finally:
+                cancel_timer()
+                await self._stop(watch)
+        except Exception as error:
+            if watch.has_canceled and not isinstance(error, Refusal) and server_error(error)[0] == _QUERY_CANCELED:
+                raise LockTimeout("canceling statement due to lock timeout") from None
+            raise
+
+    async def _stop(self, watch: _Watch) -> None:
+        with watch.lock:
+            watch.stopped.set_result(None)
+        if watch.checked:  # it must not cancel the connection's next statement
+            await self._io.wait(watch.checked, _STOP_WAIT)
+
+    async def _run(self, watch: _Watch) -> None:
+        if not watch.running.acquire(blocking=False):  # only the timer's first call counts
+            return
+        while True:
+            with watch.lock:
+                if watch.stopped.done():
+                    return
+                checked = watch.checked = Future()
+            try:
+                pause = await self._check(watch)
+            finally:
+                checked.set_result(None)
+            await self._io.wait(watch.stopped, pause)
+
+    async def _check(self, watch: _Watch) -> float:
+        """Cancel the work's statement if it is overdue, and return the time until the next check."""
+        try:
+            if self._database.is_async:
+                reply = await self._database.call("cancel_overdue", watch.argument)
+            else:
+                reply = self._threads.submit(self._call_in_thread, watch.argument).result()
+        except Exception as error:
+            if time.monotonic() - self._logged_at > _LOG_INTERVAL:
+                self._logged_at = time.monotonic()
+                log.warning(_CANNOT_CHECK, self._name, server_error(error)[1] or error)
+            return self._lock_timeout
+        check: View = _json.loads(reply)
+        watch.has_canceled |= bool(check["canceled"])
+        return float(check["again_ms"]) / 1000
+
+    def _call_in_thread(self, argument: str) -> str:
+        """Django has a connection for each thread, so a few long-lived threads make all calls."""
+        try:
+            with self._database.serving():
+                return block(self._database.call("cancel_overdue", argument))
+        finally:
+            self._database.release()
