@@ -144,6 +144,7 @@ class Block:
         self._settings = settings
         self.submission = Submission(connection.alias)
         self._hooks: list[Any] = []
+        self._has_committed = False  # the database has confirmed the COMMIT
         self._releases = settings.release_connections
 
     def _enter(self) -> None:
@@ -191,9 +192,9 @@ class Block:
             self._outermost.close()
             return
         # The hooks run later, because the other services keep their locks until the commit is requested.
-        hooks = self._pending_hooks.take()
+        self._hooks = self._pending_hooks.take()
         self._outermost.close()
-        self._hooks = hooks
+        self._has_committed = True
         self.release()
 
     async def rollback(self) -> None:
@@ -225,7 +226,8 @@ class Block:
         try:
             yield
         except OutcomeUnknown:
-            self._run_hooks()
+            if self._has_committed:
+                self._run_hooks()
             raise
         self._run_hooks()
 

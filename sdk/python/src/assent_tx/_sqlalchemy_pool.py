@@ -1,12 +1,31 @@
-"""A second pool for a SQLAlchemy engine."""
+"""A second pool for a SQLAlchemy engine, and a wait for the first that can be abandoned."""
 
+import copy
 import os
 import threading
+from typing import Any
 
-from sqlalchemy import Engine, Pool, PoolProxiedConnection, event
+from sqlalchemy import Connection, Engine, Pool, PoolProxiedConnection, event
 from sqlalchemy.exc import DisconnectionError, InvalidatePoolError
 
+from ._checkout import Wait, in_thread
 from ._io import watch_forks
+
+
+async def connect(engine: Engine, wait: Wait) -> Connection:
+    """Take a connection from a synchronous engine. Another thread waits for the pool."""
+    pool: Any = engine.pool
+    if not (pool.dispatch.checkout or engine.dispatch.engine_connect):
+        return await in_thread(engine.connect, Connection.close, wait)
+    # These listeners may select a tenant from a thread-local variable, so the checkout must end in the caller's thread.
+    try:
+        record = await in_thread(pool._do_get, pool._do_return_conn, wait)
+        lender = copy.copy(pool)
+        lender._do_get = lambda: record
+        pooled = lender.connect()
+    except engine.dialect.loaded_dbapi.Error:
+        return engine.connect()  # only the engine translates the driver's error, and reports it to its listeners
+    return Connection(engine, pooled)
 
 
 class DedicatedPool:

@@ -18,7 +18,7 @@ from sqlalchemy import Connection, Engine, QueuePool, RootTransaction, event
 from sqlalchemy.orm import Session
 
 from ._added import Added
-from ._checkout import Wait, in_task, in_thread
+from ._checkout import Wait, in_task
 from ._client import AsyncClient, Client
 from ._errors import UsageError
 from ._io import Coro
@@ -37,6 +37,7 @@ from ._sqlalchemy_commit import (
     sync_session,
     unscoped,
 )
+from ._sqlalchemy_pool import connect
 from ._traces import Traces
 
 
@@ -139,7 +140,7 @@ class _ReservingSession(DecidingSession):
         if wait and self._is_async:
             return await in_task(self.run(engine.connect), lambda late: self.run(late.close), wait)
         if wait and isinstance(engine.pool, QueuePool):  # the other pools have no limit to wait for
-            return await in_thread(engine.connect, Connection.close, wait)
+            return await connect(engine, wait)
         return await self.run(engine.connect)
 
     def _begin(self) -> None:

@@ -4,6 +4,7 @@ Its transaction ends as in `with Session.begin()`, in two halves. `begin_commit`
 commit, and flushes. The branch then gives up its connection. `finish` runs the other listeners, with the outcome.
 """
 
+import functools
 from contextlib import suppress
 from typing import Any
 
@@ -72,10 +73,13 @@ class BranchSession(Session):
     discarded = False
     flushed = False  # for the last time, so later work would be lost
     is_committing = is_prepared = False  # begin_commit has begun, and has succeeded
-    branch_savepoints: Savepoints
     coroutines: list[Any]  # those that its AsyncSession has returned
     branch_engine: Engine
     ignores_binds = False
+
+    @functools.cached_property
+    def branch_savepoints(self) -> Savepoints:
+        return Savepoints()
 
     def check_usable(self) -> None:
         if self.flushed:

@@ -16,15 +16,14 @@ from sqlalchemy.orm import Session, sessionmaker
 from sqlalchemy.util import await_only, greenlet_spawn
 
 from ._admission import admission_for
-from ._checkout import Wait, in_task, in_thread
+from ._checkout import Wait, in_task
 from ._database import DB, Database, Hook, Local, Outcome, check_open, is_standby
 from ._errors import UsageError
 from ._io import spawn, watch_forks
-from ._savepoints import Savepoints
 from ._schema import SUPPORTED
 from ._settings import log
 from ._sqlalchemy_commit import add, async_add, async_commit, commit
-from ._sqlalchemy_pool import DedicatedPool
+from ._sqlalchemy_pool import DedicatedPool, connect
 from ._sqlalchemy_reserve import async_reserve_first, reserve_first
 from ._sqlalchemy_session import BranchSession, begin_commit, branch_class, finish, forget_connection
 from ._stop import finish_cancellation
@@ -178,7 +177,9 @@ class _Adapter(Database[DB]):
         return Connection(self._engine, self._pool.connect()) if self._pool else self._engine.connect()
 
     def _connect_branch(self) -> Connection:
-        connection = self._connect()
+        return self._set_up_branch(self._connect())
+
+    def _set_up_branch(self, connection: Connection) -> Connection:
         if _FORGETS_AUTOCOMMIT and not self._pool and connection.connection.autocommit:
             connection.close()
             raise UsageError("own branches on an engine with AUTOCOMMIT need SQLAlchemy 2.0.22 or later")
@@ -207,7 +208,7 @@ class _Adapter(Database[DB]):
         if wait and self.pool_size and self.is_async:  # other tasks may run between a check and the checkout
             connection = await in_task(self._run(self._connect_branch), lambda late: self._run(late.close), wait)
         elif wait and self.pool_size and pool.checkedout() >= self.pool_size:
-            connection = await in_thread(self._connect_branch, Connection.close, wait)
+            connection = self._set_up_branch(await connect(self._engine, wait))
         else:
             connection = await self._run(self._connect_branch)
         return _Local(self, connection)
@@ -231,7 +232,7 @@ class _Local(Local[DB]):
     def __init__(self, adapter: _Adapter[DB], connection: Connection):
         self._adapter, self._connection, self._run = adapter, connection, adapter._run
         self._session = adapter._new_session(connection)
-        self.savepoints = self._session.branch_savepoints = Savepoints()
+        self.savepoints = self._session.branch_savepoints
         self._session.coroutines = []
         self.driver = connection.connection.driver_connection
         self.executing: set[Any] = set()  # the tasks whose statements are in progress
