@@ -1,6 +1,6 @@
 #!/bin/sh
-# Runs every check of the Python SDK. With ASSENT_TEST_MATRIX=whole, each adapter gets both conformance suites, and
-# more tests are repeated with the oldest supported libraries.
+# Runs every check of the Python SDK. With ASSENT_TEST_MATRIX=whole, each adapter gets both conformance suites,
+# more tests are repeated with the oldest supported libraries, and add-ons are tested, which needs redis-server.
 set -eu
 : "${ASSENT_BIN:?the assent binary}" "${ASSENT_TEST_DSN:?the URL of a disposable PostgreSQL server}"
 : "${ASSENT_TEST_UNPREPARED_DSN:?the URL of a disposable server with max_prepared_transactions = 0}"
@@ -12,10 +12,11 @@ ruff check .
 ruff format --check .
 
 runs='participant:django participant:sqlalchemy-async client:sqlalchemy client:sqlalchemy-async'
-with_oldest='local_commit sqlalchemy'
+with_oldest='local_commit private_members sqlalchemy'
 if [ "${ASSENT_TEST_MATRIX:-}" = whole ]; then
 	runs="participant:sqlalchemy $runs client:django"
-	with_oldest='client failures local_commit local_work recorder reserve_first savepoints scenarios sqlalchemy stop'
+	with_oldest='branch_savepoints client differential_sqlalchemy failures local_commit local_work lock_waits private_members'
+	with_oldest="$with_oldest recorder reserve_first savepoints scenarios sqlalchemy stop"
 fi
 
 conformance() {
@@ -39,6 +40,10 @@ pytest -q || status=1
 uv pip install --quiet --python .venv --no-deps --target .venv/oldest --requirement requirements-oldest.txt || status=1
 # shellcheck disable=SC2046,SC2086 # lists of words
 PYTHONPATH=$PWD/.venv/oldest pytest -q -k 'not django' $(printf 'tests/test_%s.py ' $with_oldest) || status=1
+if [ "${ASSENT_TEST_MATRIX:-}" = whole ]; then
+	uv pip install --quiet --python .venv --no-deps --target .venv/addons --requirement requirements-addons.txt || status=1
+	PYTHONPATH=$PWD/.venv/addons pytest -q tests/addons || status=1
+fi
 if wait $suites; then
 	grep -E '^conformance: |passed' "$log"
 else

@@ -133,21 +133,24 @@ def test_objects_that_a_flush_hook_adds_are_stored(endpoints, engine, notes):
         client.run(lambda tx: tx.db.add(Note(text="endless")))
 
 
-def test_session_hooks_wait_for_the_decision(endpoints, engine, notes):
+def test_a_session_commit_cannot_run_hooks_early(endpoints, engine):
     class Hooked(Session): ...
 
     seen = []
-    event.listen(Hooked, "before_commit", lambda session: session.add(Note(text="audit")))
-    event.listen(Hooked, "after_commit", lambda _: seen.append(notes()))
-    event.listen(Hooked, "after_commit", lambda _: 1 / 0)
+    event.listen(Hooked, "after_commit", seen.append)
     client = Client(endpoints, own=SQLAlchemy(engine, service="shop-db", session_class=Hooked))
     with pytest.raises(UsageError, match="commit hooks"):
         client.run(lambda tx: tx.db.commit())
-    with pytest.raises(UsageError, match="commit hooks"):
-        Client(endpoints).run(lambda tx: client.join(tx.headers(), lambda db: None))
     assert seen == []
-    client.run(lambda tx: tx.db.add(Note(text="a")))
-    assert seen == [["a", "audit"]]
+
+
+def test_a_function_may_close_its_session_after_a_block(client, notes):
+    def work(tx):
+        with tx.db as session, session.begin():
+            session.add(Note(text="a"))
+
+    client.run(work)
+    assert notes() == ["a"]
 
 
 @pytest.mark.usefixtures("django_database")

@@ -14,7 +14,18 @@ from sqlalchemy import Engine
 from sqlalchemy.orm import Session
 from support import Agent, eventually, free_ports, temporary_database, wsgi_server
 
-from assent_tx import Aborted, Client, Operation, Rejected, _breaker, _nodes, _overload, _tx
+from assent_tx import (
+    Aborted,
+    Client,
+    Operation,
+    OutcomeUnknown,
+    Rejected,
+    _breaker,
+    _local_commit,
+    _nodes,
+    _overload,
+    _tx,
+)
 from assent_tx._nodes import Nodes
 from assent_tx.sqlalchemy import commit
 
@@ -39,6 +50,7 @@ class Node:
     respond: Callable[[dict[str, Any]], Reply] = ready
     submissions: list[dict[str, Any]] = field(default_factory=list)
     verbs: list[str] = field(default_factory=list)
+    commit_state: str = "committed"
 
     def monotonic(self) -> float:
         return self.now
@@ -52,7 +64,7 @@ class Node:
             reply = self.respond(self.submissions[-1])
         elif path[-1] != "cluster":
             self.verbs.append(path[-1])
-            reply = 200, {"id": path[-2], "state": "committed" if path[-1] == "commit" else "aborted"}
+            reply = 200, {"id": path[-2], "state": self.commit_state if path[-1] == "commit" else "aborted"}
         start(f"{reply[0]} Scripted", [("Assent-Cluster", "scripted")])
         return [json.dumps(reply[1]).encode()]
 
@@ -187,6 +199,28 @@ def test_unreachable_coordinator(engine: Engine, monkeypatch: pytest.MonkeyPatch
         place_with(client, engine, pay())
 
 
+@pytest.mark.usefixtures("django_database")
+def test_django_stops_waiting_after_its_commit(
+    node: Node, notes: Callable[[], list[str]], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    from django.db import transaction
+
+    from assent_tx.django import atomic
+
+    def place(client: Client[Any]) -> None:
+        with atomic(client, "shop-db", deadline=86400) as submission:  # only the shorter wait can end the call
+            django_insert("order")
+            transaction.on_commit(lambda: django_insert("hook"))
+            submission.add(pay())
+
+    monkeypatch.setattr(_local_commit, "_FAIL_FAST_CHECK_WAIT", 0.2)
+    monkeypatch.setattr(_tx, "_CANCELED_WAIT", 0)
+    node.commit_state = "preparing"
+    with Client[Any]([node.url], fail_fast=True) as client, pytest.raises(OutcomeUnknown):
+        place(client)
+    assert notes() == ["hook", "order"]
+
+
 def test_service_that_is_down(endpoints: list[str], engine: Engine, stored: Stored) -> None:
     op = Operation("stopped", {"statements": [{"sql": "SELECT 1"}]})
 
@@ -204,7 +238,7 @@ def test_service_that_is_down(endpoints: list[str], engine: Engine, stored: Stor
 
 
 @pytest.mark.usefixtures("django_database")
-def test_django_returns_its_connection_before_the_check(
+def test_django_can_release_its_connection_before_the_check(
     endpoints: list[str], stored: Stored, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     from django.db import connections
@@ -221,7 +255,7 @@ def test_django_returns_its_connection_before_the_check(
 
     monkeypatch.setattr(Nodes, "request", noting)
     session_states = ["SELECT 1", "SELECT pg_advisory_lock(1)", "DECLARE rows CURSOR WITH HOLD FOR SELECT 1"]
-    with Client[Any](endpoints, fail_fast=True) as client:
+    with Client[Any](endpoints, fail_fast=True, release_connections=True) as client:
         for statement in session_states:
             django_execute(statement, using="pooled")
             with atomic(client, "shop-db", using="pooled", **LONG) as submission:

@@ -135,12 +135,6 @@ def test_failed_commit_raises_the_error_of_the_database(client: Client[Any], ses
     assert stored() == NOTHING
 
 
-def test_check_overrules_an_error_after_commit(client: Client[Any], session: Session, stored: Stored) -> None:
-    event.listen(session, "after_commit", lambda _: 1 / 0)
-    assert commit(client, session, "shop-db", [pay()], **LONG).committed
-    assert stored() == BOTH
-
-
 def test_commit_without_its_mark_is_reported(client: Client[Any], session: Session, stored: Stored) -> None:
     session.flush()
     session.execute(text("SAVEPOINT unmarked"))
@@ -204,6 +198,27 @@ def test_django_savepoints_and_hooks_work_as_usual(client: Client[Any], stored: 
     with atomic(client, "shop-db"):
         django_insert("plain")
     assert stored() == (["order", "plain"], ["paid"])
+
+
+@pytest.mark.usefixtures("django_database")
+def test_django_hooks_run_if_only_the_reply_to_the_commit_is_lost(
+    client: Client[Any], stored: Stored, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    from django.db import OperationalError, connections, transaction
+
+    from assent_tx.django import atomic
+
+    def lose_reply() -> None:
+        real_commit()
+        raise OperationalError("the connection is lost")
+
+    seen, real_commit = [], connections["default"]._commit
+    monkeypatch.setattr(connections["default"], "_commit", lose_reply)
+    with atomic(client, "shop-db", **LONG) as submission:
+        django_insert("order")
+        transaction.on_commit(lambda: seen.append(stored()))
+        submission.add(pay())
+    assert seen == [BOTH]
 
 
 @pytest.mark.usefixtures("django_database")

@@ -611,17 +611,36 @@ def test_django_hooks_follow_the_commit(client: Client[Any], stored: Stored) -> 
     assert (seen, stored()) == ([True], BOTH)
 
 
-@pytest.mark.parametrize(("fail_fast", "in_use"), [(False, 1), (True, 0)])
-def test_django_keeps_an_earlier_connection_unless_it_fails_fast(
-    fail_fast: bool, in_use: int, with_django: Shop, stored: Stored, monkeypatch: Any
+@pytest.mark.parametrize(("release", "in_use"), [(False, 1), (True, 0)])
+def test_django_keeps_an_earlier_connection_unless_asked_to_release_it(
+    release: bool, in_use: int, with_django: Shop, stored: Stored, monkeypatch: Any
 ) -> None:
     shop, seen = with_django, []
-    client = shop.new_client(fail_fast=fail_fast)
+    client = shop.new_client(fail_fast=True, release_connections=release)
     submit = client._protocol.open
     monkeypatch.setattr(client._protocol, "open", lambda *arguments: seen.append(shop.in_use()) or submit(*arguments))
     django_execute("SELECT 1", using="pooled")
     shop.place(client=client)
     assert (seen, shop.in_use(), stored()) == ([in_use], in_use, BOTH)
+
+
+@pytest.mark.parametrize(
+    ("statement", "in_use"),
+    [
+        ("SET app.tenant = 'a'", 1),
+        ("/* traced */ set session app.tenant = 'a'", 1),
+        ("SELECT set_config('app.tenant', 'a', false)", 1),
+        ("SET  LOCAL app.tenant = 'a'", 0),
+        ("SELECT set_config('app.tenant', 'a', true)", 0),
+        ("UPDATE note\nSET text = text", 0),
+    ],
+)
+def test_django_keeps_a_connection_whose_settings_the_block_changes(
+    statement: str, in_use: int, with_django: Shop, stored: Stored
+) -> None:
+    with_django.place(lambda execute, transaction: (execute(statement), order(execute, transaction)))
+    assert (with_django.in_use(), stored()) == (in_use, BOTH)
+    django_execute("RESET ALL", using="pooled")
 
 
 @pytest.mark.usefixtures("maria_agent")

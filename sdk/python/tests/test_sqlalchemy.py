@@ -1,18 +1,22 @@
 """The application's own sessionmakers, binds and migrations."""
 
 import asyncio
+import threading
+from contextlib import ExitStack
 
 import pytest
 from alembic.autogenerate import compare_metadata
 from alembic.migration import MigrationContext
-from sqlalchemy import MetaData, __version__, create_engine, event, insert, select, text
+from local_commits import BOTH, LONG, pay
+from sqlalchemy import MetaData, __version__, create_engine, event, exc, insert, select, text
 from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker, create_async_engine
 from sqlalchemy.orm import Session, sessionmaker
+from support import free_ports
 from test_client import Note
 
-from assent_tx import AsyncClient, Client, UsageError
+from assent_tx import AsyncClient, Client, Operation, Participant, UsageError
 from assent_tx.alembic import include_name
-from assent_tx.sqlalchemy import AsyncSQLAlchemy, SQLAlchemy
+from assent_tx.sqlalchemy import AsyncSQLAlchemy, SQLAlchemy, add, commit, reserve_first
 
 
 @pytest.fixture
@@ -75,6 +79,76 @@ def test_a_read_for_a_replica_sees_the_branch(run, engine, database, notes):
     assert notes() == ["a"]
 
 
+@pytest.mark.parametrize("way", ["commit", "add", "reserve_first"])
+def test_a_local_commit_decides_on_the_writer(way, client, engine, database, stored):
+    class Routing(Session):
+        def get_bind(self, mapper=None, clause=None):
+            return engine if self._flushing else replica
+
+    replica = create_engine(database)
+    with Routing() as session, ExitStack() as block:
+        if way == "reserve_first":
+            block.enter_context(reserve_first(client, session, "shop-db", [pay()], **LONG))
+        session.add(Note(text="order"))
+        if way == "add":
+            add(session, pay())
+        if way != "reserve_first":
+            commit(client, session, "shop-db", [pay()] if way == "commit" else [], **LONG)
+    replica.dispose()
+    assert stored() == BOTH
+
+
+def test_a_generator_of_operations_runs_after_the_flush(client, engine, stored):
+    with Session(engine) as session:
+        session.add(note := Note(text="order"))
+        commit(client, session, "shop-db", (pay("unflushed" if n in session.new else "paid") for n in [note]), **LONG)
+    assert stored() == BOTH
+
+
+def test_the_first_parameter_of_a_session_need_not_be_its_bind(run, engine, notes):
+    class OfExtension(Session):
+        def __init__(self, db, **options):
+            super().__init__(**options)
+
+    run(sessionmaker(engine, class_=OfExtension, db=None), lambda db: db.add(Note(text="a")))
+    assert notes() == ["a"]
+
+
+def test_a_flush_listener_may_attach_a_row_that_it_has_inserted(run, engine, notes):
+    def audit(session, *_):
+        side = Session(session.connection(), join_transaction_mode="rollback_only")
+        side.add(note := Note(text="audit"))
+        side.flush()
+        side.expunge(note)
+        session.add(note)
+
+    maker = sessionmaker(engine)
+    event.listen(maker, "before_flush", audit, once=True)
+    run(maker, lambda db: db.add(Note(text="a")))
+    assert notes() == ["a", "audit"]
+
+
+@pytest.mark.parametrize("listener", ["checkout", "engine_connect"])
+def test_pool_listeners_run_in_the_callers_thread(listener, client, endpoints, database, stored):
+    engine, threads = create_engine(database, pool_size=1, max_overflow=0, pool_timeout=180), []
+    event.listen(engine, listener, lambda *_: threads.append(threading.current_thread()))
+    with Session(engine) as session, reserve_first(client, session, "shop-db", [pay()], **LONG):
+        session.add(Note(text="order"))
+    held = engine.connect()
+    with Client(endpoints, own=SQLAlchemy(engine, service="shop-db")) as own, pytest.MonkeyPatch.context() as patch:
+        patch.setattr(engine.pool, "checkedout", lambda: held.close() or 1)  # the branch finds the pool exhausted
+        own.run(lambda tx: None)
+    assert (threads, engine.pool.checkedout(), stored()) == ([threading.current_thread()] * 3, 0, BOTH)
+    engine.dispose()
+
+
+def test_a_failed_checkout_with_listeners_raises_the_usual_error(client, engine, stored):
+    down = create_engine(engine.url.set(port=free_ports(1)[0]))
+    event.listen(down, "checkout", lambda *_: None)
+    with pytest.raises(exc.OperationalError), reserve_first(client, Session(down), "shop-db", [pay()], **LONG):
+        pytest.fail("the block has run")
+
+
 def isolation(db):
     return db.scalar(text("SHOW transaction_isolation"))
 
@@ -85,6 +159,37 @@ def test_the_isolation_level_of_the_engine_is_not_lowered(run, engine, database)
         assert run(bind, isolation) == "repeatable read"
         asyncio.run(SQLAlchemy(bind).execute("VACUUM note"))  # needs autocommit, as COMMIT PREPARED does
     separate.dispose()
+
+
+@pytest.mark.parametrize(
+    ("of_engine", "of_adapter", "level", "warnings"),
+    [
+        ({}, {}, "read committed", 2),
+        ({}, {"ignore_default_isolation": True}, "read committed", 0),
+        ({"isolation_level": "READ COMMITTED"}, {}, "read committed", 0),
+        ({"isolation_level": "SERIALIZABLE"}, {}, "serializable", 0),
+    ],
+)
+def test_a_lowered_level_is_reported_once(of_engine, of_adapter, level, warnings, database, endpoints, caplog):
+    engine, levels = create_engine(database, **of_engine), []
+
+    @event.listens_for(engine, "connect")  # it runs after the engine has read the default
+    def raise_default(connection, _):
+        connection.cursor().execute("SET default_transaction_isolation = serializable")
+        connection.commit()
+
+    adapter, address = SQLAlchemy(engine, service="shop-db", **of_adapter), f"127.0.0.1:{free_ports(1)[0]}"
+    service = Participant("strict", adapter, url=f"http://{address}", endpoints=endpoints)
+    service.operation(name="look")(lambda db, payload: levels.append(isolation(db)))
+    service.start(listen=address)
+    with ExitStack() as cleanup, Client(endpoints, own=adapter) as client:
+        cleanup.callback(engine.dispose)
+        cleanup.callback(service.stop)
+        service.wait_registered(120)
+        for _ in range(2):
+            levels.append(client.run(lambda tx: isolation(tx.db)))
+            client.submit([Operation("strict", {})], timeout=600, wait="completed")
+    assert (levels, caplog.text.count("ISOLATION_LOWERED")) == ([level] * 4, warnings)
 
 
 def test_an_autocommit_engine_stays_one(run, database, notes):

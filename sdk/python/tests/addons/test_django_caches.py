@@ -1,0 +1,150 @@
+"""django-cacheops and django-cachalot follow the real outcome. Both patch Django for the whole process."""
+
+import socket
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from urllib.parse import urlsplit
+
+import django
+import pytest
+from differential import LOCAL, UNDECIDED, Differs, Programs, Run, in_join, refused
+from django.conf import settings
+from django.db import connection, models, transaction
+from support import eventually, free_ports, running
+from test_differential_django import DjangoTable
+
+from assent_tx import Client
+from assent_tx._tx import Attempt
+
+
+def is_listening(port):
+    with suppress(OSError), socket.create_connection(("127.0.0.1", port)):
+        return True
+
+
+@pytest.fixture(scope="module")
+def table(database, till, endpoints):
+    url, (port,) = urlsplit(database), free_ports(1)
+    address = {"NAME": url.path[1:], "USER": url.username, "PASSWORD": url.password, "HOST": url.hostname}
+    settings.configure(
+        DATABASES={"default": {"ENGINE": "django.db.backends.postgresql", "PORT": url.port, **address}},
+        INSTALLED_APPS=["cacheops", "cachalot"],
+        CACHEOPS_REDIS=f"redis://127.0.0.1:{port}",
+        CACHEOPS={"shop.cacheops": {"ops": "all", "timeout": 3600}},
+        CACHALOT_ONLY_CACHABLE_TABLES=["cachalot_note"],
+    )
+    django.setup()
+    with DjangoTable(database, till, endpoints) as table:
+        table.enter_context(running(["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", ""], None))
+        eventually(lambda: is_listening(port))
+        table.admin.execute("CREATE VIEW cachalot_note AS TABLE note")
+        yield table.start("cached")
+    connection.close()
+
+
+@pytest.fixture(scope="module")
+def cached(table):
+    """Returns a model of the notes for each cache."""
+
+    def model(name, db_table):
+        meta = type("Meta", (), {"app_label": "shop", "db_table": db_table})
+        fields = {"text": models.TextField(primary_key=True), "Meta": meta, "__module__": __name__}
+        return type(name, (models.Model,), fields)
+
+    return {"cacheops": model("Cacheops", "note"), "cachalot": model("Cachalot", "cachalot_note")}
+
+
+@pytest.fixture(params=["cacheops", "cachalot"])
+def model(request, cached, monkeypatch):
+    """Another request reads the model just before each commit request, when a branch is prepared."""
+    commit = Attempt.commit
+    monkeypatch.setattr(Attempt, "commit", lambda attempt: (page(cached[request.param]), commit(attempt))[1])
+    return cached[request.param]
+
+
+def page(model):
+    def read():
+        try:
+            return list(model.objects.values_list("text", flat=True))
+        finally:
+            connection.close()
+
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(read).result()
+
+
+def clear_caches():
+    from cacheops import invalidate_all
+    from django.core.cache import cache
+
+    invalidate_all()
+    cache.clear()
+
+
+def programs(model):
+    program, cache = Programs(), model and model.__name__.lower()
+
+    def write(run):
+        clear_caches()
+        model.objects.create(text="order")
+        assert list(model.objects.values_list("text", flat=True)) == ["order"]
+        assert page(model) == []
+        run.afterwards.append(lambda: run.events.append(f"shows {page(model)}"))
+
+    @program(refused(UNDECIDED, events=["shows []"]))
+    def writes(run):
+        write(run)
+
+    # In a plain transaction, cachalot invalidates only after the hooks.
+    fresh = {"events": ["hook sees ['order']", "shows ['order']"]} if cache == "cachalot" else {}
+
+    @program(refused(UNDECIDED, events=["shows []"]), Differs((*LOCAL, "own branch", "action", "undo"), fresh))
+    def hook_follows_the_invalidation(run):
+        write(run)
+        transaction.on_commit(lambda: run.events.append(f"hook sees {page(model)}"))
+
+    @program()
+    def only_reads(run):
+        model.objects.count()
+        run.write("order")
+
+    return program
+
+
+@pytest.mark.parametrize("name", programs(None))
+def test_cache(name, model, table):
+    table.check(programs(model)[name])
+
+
+def test_a_join_may_ignore_the_caches(model, table, endpoints):
+    from assent_tx.django import Django
+
+    table.admin.execute("DELETE FROM note")
+    with Client(endpoints, own=Django(service="shop-db", ignore_caches=True)) as client:
+        in_join(table.caller, client, Run(table, lambda _: model.objects.create(text="order"), aborts=False))
+    eventually(lambda: table.admin.execute("TABLE note").fetchall() == [("order",)])
+
+
+def test_a_failed_invalidation_does_not_undo_an_action(table):
+    from cacheops.transaction import transaction_states
+
+    def work(run):
+        run.write("order")
+        transaction_states["default"].push((lambda: 1 / 0, (), {}))
+        transaction.on_commit(lambda: run.note("hook"))
+
+    program = Programs()
+    program(ways=("action",))(work)
+    seen = table.observe(program["work"], "action", aborts=False)
+    assert (seen["error"], seen["events"], seen["log"]) == (None, ["hook, order visible"], ["ZeroDivisionError"])
+
+
+def test_the_private_members_exist(table):
+    """_django_caches.py reads these to find queued invalidations."""
+    from cachalot.cache import cachalot_caches
+    from cacheops.transaction import transaction_states
+
+    with transaction.atomic():
+        assert transaction_states["default"][-1]["cbs"] == []
+        assert cachalot_caches.get_cache().to_be_invalidated == set()
+        assert list(cachalot_caches.atomic_caches["default"][-1].values()) == [cachalot_caches.get_cache()]
