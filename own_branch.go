@@ -68,6 +68,8 @@ var assentTable = regexp.MustCompile(`\bassent_(outcome|watermark|cluster)\b`)
 // f must do all its work through local, and must not end it: a commit fails. It may take other steps of tx.
 // If f or its local transaction fails, tx can no longer commit. Own returns f's error unchanged.
 //
+// A rollback to a savepoint does not undo a step of tx. Take a step only after the savepoint around its rows is released.
+//
 // If tx aborts, f's context is canceled, and Own returns the *AbortedError. Pass that context to every statement,
 // because the keys stay locked while one runs.
 //
