@@ -105,7 +105,9 @@ func PostgreSQL() Dialect {
 // deferred constraints and triggers. The package's statements run after those constraints and triggers, as the role
 // that began the transaction.
 func PostgreSQLPrepared() Dialect {
-	return Dialect{spec: postgres.PreparedDialect(), connect: postgres.ConnectPrepared, native: true, readDefaultIsolation: showDefaultIsolation}
+	return Dialect{
+		spec: postgres.PreparedDialect(), connect: postgres.ConnectPrepared, native: true, readDefaultIsolation: showDefaultIsolation,
+	}
 }
 
 // MySQL returns the dialect for MySQL 8.4 or later and MariaDB 10.11 or later, for a service that reserves, confirms

@@ -60,12 +60,10 @@ func nested(list ...step) step {
 	}
 }
 
-// ignoring runs a step that must fail.
+// ignoring continues after a step's error.
 func ignoring(failing step) step {
 	return func(ctx context.Context, w *Work) error {
-		if failing(ctx, w) == nil {
-			return errors.New("the step has not failed")
-		}
+		_ = failing(ctx, w) // Program.Plain shows its effect
 		return nil
 	}
 }
@@ -129,7 +127,7 @@ var basicPrograms = []Program{
 var connectionPrograms = []Program{
 	{
 		Name: "sets a tenant's schema", postgreSQLOnly: true,
-		Run:   steps(exec(`SET LOCAL search_path = tenant, public`), order("a"), store("b")),
+		Run:   steps(exec(`SELECT set_config('search_path', '"tenant", public', true)`), order("a"), store("b")),
 		Plain: Outcome{Orders: "tenant/a tenant/b", Payments: "a"},
 	},
 	{

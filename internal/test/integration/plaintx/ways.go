@@ -144,7 +144,8 @@ func (c *cell) reserveFirst(ctx context.Context) error {
 		list = append(list, payment(item))
 	}
 	reserved := func(context.Context, Session, string) error { return nil }
-	_, err := c.Client.ReserveFirst(ctx, assent.Submission{Operations: append(list, gate(false))}, c.library.ReserveFirst(c.workThenEnd(reserved)))
+	work := c.library.ReserveFirst(c.workThenEnd(reserved))
+	_, err := c.Client.ReserveFirst(ctx, assent.Submission{Operations: append(list, gate(false))}, work)
 	return c.translate(err)
 }
 
