@@ -17,4 +17,9 @@ export interface Adapter<Db> {
    * that is worth a retry. Omit this if the ORM throws pg's error, or keeps it as the `cause`.
    */
   serverError?(error: unknown): ServerError | undefined;
+  /**
+   * Returns what the ORM's COMMIT would throw for one of pg's errors, or a promise of it. The caller of `run` or `join` gets that
+   * if a constraint or a conflict fails the prepare. Omit this if the ORM throws pg's error.
+   */
+  commitError?(error: unknown): unknown;
 }

@@ -1,5 +1,6 @@
 import { type Api, asTransaction, isForgotten, pathOf } from "./api.js";
 import { Calls } from "./awaited.js";
+import type { BranchSavepoints } from "./branch-savepoints.js";
 import { backoffMs, Deadline, ignore, LONGEST_TIMER_MS } from "./deadline.js";
 import { Aborted, OutcomeUnknown, Rejected, UsageError } from "./errors.js";
 import type { Snapshot } from "./late-lock.js";
@@ -24,6 +25,7 @@ export class Attempt implements Steps {
   readonly id: string;
   readonly stop = new Stop();
   snapshot: Snapshot | undefined;
+  savepoints: BranchSavepoints | undefined;
   readonly #api: Api;
   readonly #scope: Scope;
   readonly #calls = new Calls();
@@ -85,6 +87,7 @@ export class Attempt implements Steps {
   ): Promise<T> {
     if (this.#closed) throw new UsageError(`tx was used after the function of transaction ${this.id} returned`);
     const results = this.sendStep(++this.#steps, route, body, body.operations?.length ?? 0);
+    if (body.operations) this.savepoints?.noteStep(body.operations, results);
     return this.#calls.track(
       results.then(pick, (error: unknown) => {
         // Load must not decide which steps commit.

@@ -1,5 +1,6 @@
 import { type Connection, type Database, explain, install, serverError } from "./database.js";
 import { encodeRefusal, messageOf, Refusal } from "./errors.js";
+import { IsolationReport } from "./isolation.js";
 import { stringify } from "./json.js";
 import { Lanes } from "./lanes.js";
 import { type Answer, HttpError } from "./routes.js";
@@ -45,10 +46,12 @@ export class Branches<Db> {
   readonly #report: (message: string, error: unknown) => void;
   /** The yes votes of prepared branches, whose stored results are invisible until the commit. */
   readonly #votes = new Map<string, string>();
+  readonly #isolation: IsolationReport;
   #cachedCharacters = 0;
   #hadTables = false;
 
-  constructor(database: Database<Db>, report: (message: string, error: unknown) => void) {
+  constructor(service: string, database: Database<Db>, report: (message: string, error: unknown) => void) {
+    this.#isolation = new IsolationReport(service);
     this.#lanes = new Lanes(database);
     this.#report = report;
   }
@@ -106,6 +109,7 @@ export class Branches<Db> {
       await connection.query("COMMIT"); // enter may have stored a refusal or a tombstone
       return entered;
     }
+    this.#isolation.check(connection);
     let cached = false;
     try {
       const results = await connection.lend((db) => work(db, entered.result));

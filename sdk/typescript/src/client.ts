@@ -46,6 +46,16 @@ export interface AssentOptions<Db> extends ConnectionOptions {
    */
   poolTimeouts?: boolean;
   /**
+   * An own branch or a join commits although a rollback to a savepoint has undone the work around a deferred operation or a
+   * message, which then still runs. By default, the call throws `UsageError`.
+   */
+  ignoreSavepoints?: boolean;
+  /**
+   * A violation or conflict that follows the function is thrown as the SDK's own statement got it, such as pg's error or Prisma's
+   * `P2010`. By default, it has the form of the ORM's failed COMMIT.
+   */
+  rawCommitErrors?: boolean;
+  /**
    * Makes a local commit throw `Rejected` at once while the coordinator, the deciding agent or a service that must vote has been
    * down for 5 seconds. By default, each call waits until its deadline, and `commit` holds its connection meanwhile.
    */
@@ -130,6 +140,7 @@ export class Assent<Db = never> {
   readonly #trace: AssentOptions<Db>["trace"];
   readonly #lenientJoins: boolean;
   readonly #failFast: boolean;
+  readonly #rawCommitErrors: boolean;
   readonly #background: BackgroundChecks | undefined;
   readonly #reserveFirstLimit: number;
   /** By deciding service. */
@@ -141,10 +152,11 @@ export class Assent<Db = never> {
     if (!Number.isInteger(this.#reserveFirstLimit) || this.#reserveFirstLimit < 1)
       throw new UsageError("reserveFirstLimit must be a whole number of at least 1");
     this.#api = new Api(options);
-    this.#own = options.own && new OwnBranches(options.own, options.poolTimeouts ?? false);
+    this.#own = options.own && new OwnBranches(options.own, options);
     this.#trace = options.trace;
     this.#lenientJoins = options.lenientJoins ?? false;
     this.#failFast = options.failFast ?? false;
+    this.#rawCommitErrors = options.rawCommitErrors ?? false;
     this.#background = options.returnEarly ? new BackgroundChecks(options) : undefined;
   }
 
@@ -391,7 +403,16 @@ export class Assent<Db = never> {
     };
     const newScope = (): Scope => shared ?? this.#scope((timeoutMs ?? SUBMIT_TIMEOUT_MS) + GRACE_MS, options);
     const onUnordered = (): void => this.#warnUnordered();
-    const request = { fields, wait, failFast: this.#failFast, background: this.#background, signal, newScope, onUnordered };
+    const request = {
+      fields,
+      wait,
+      failFast: this.#failFast,
+      rawCommitErrors: this.#rawCommitErrors,
+      background: this.#background,
+      signal,
+      newScope,
+      onUnordered,
+    };
     const retryBy = shared?.deadline.share(TIMELY_SHARE);
     let conflict: unknown;
     for (let tried = 1; ; tried++) {

@@ -5,9 +5,11 @@ import type { Client, PoolClient, QueryResult } from "pg";
 import type { Adapter, Queryable } from "./adapter.js";
 import { Calls } from "./awaited.js";
 import { cancelStatement } from "./cancel.js";
-import { type Connection, isStatementError, lacksTables, noteServerError } from "./database.js";
+import { type Connection, isStatementError, lacksTables, noteServerError, type WatchStatement } from "./database.js";
 import { Deadline, ignore } from "./deadline.js";
 import { Aborted, messageOf, TablesMissing, UsageError } from "./errors.js";
+import { DEFAULT_ISOLATION, isStricter } from "./isolation.js";
+import { textOf } from "./statements.js";
 import { excuse } from "./unhandled.js";
 
 /** The waits before each cancel request. Most statements need none, and the server ignores one that arrives too early. */
@@ -15,6 +17,8 @@ const CANCEL_AFTER_MS = [50, 500, 1000, 2000];
 
 export class PoolConnection<Db> implements Connection<Db> {
   readonly isolation: string;
+  loweredFrom: string | undefined;
+  readonly #isLevelChosen: boolean;
   readonly #client: PoolClient;
   readonly #adapter: Adapter<Db>;
   readonly #onRelease: () => void;
@@ -33,28 +37,46 @@ export class PoolConnection<Db> implements Connection<Db> {
   /** Resolves when the latest statement has ended. */
   #statement: Promise<unknown> = Promise.resolve();
 
-  constructor(client: PoolClient, isolation: string, adapter: Adapter<Db>, onRelease: () => void, newClient: () => Client) {
+  constructor(
+    client: PoolClient,
+    isolation: string | undefined,
+    adapter: Adapter<Db>,
+    onRelease: () => void,
+    newClient: () => Client,
+  ) {
     this.#isIdle = watchIdle(client);
     this.#client = client.on("error", this.#onError); // the pool listens only while a connection is idle
-    this.isolation = isolation;
+    this.isolation = isolation ?? DEFAULT_ISOLATION;
+    this.#isLevelChosen = isolation !== undefined;
     this.#adapter = adapter;
     this.#onRelease = onRelease;
     this.#newClient = newClient;
   }
 
-  begin(enter: string, argument: string): Promise<string> {
-    return this.query(
-      `BEGIN ISOLATION LEVEL ${this.isolation}; SELECT assent_v1.${enter}(${this.#client.escapeLiteral(argument)})`,
+  async begin(enter: string, argument: string): Promise<string> {
+    const [reply = "", sessionDefault = ""] = await this.#firstRow(
+      `BEGIN ISOLATION LEVEL ${this.isolation}; ` +
+        `SELECT assent_v1.${enter}(${this.#client.escapeLiteral(argument)}), current_setting('default_transaction_isolation')`,
     );
+    this.loweredFrom = !this.#isLevelChosen && isStricter(sessionDefault) ? sessionDefault : undefined;
+    return reply;
   }
 
   async query(text: string, values?: (string | null)[]): Promise<string> {
+    return (await this.#firstRow(text, values))[0] ?? "";
+  }
+
+  commitError(error: unknown): unknown {
+    return this.#adapter.commitError ? this.#adapter.commitError(error) : error;
+  }
+
+  async #firstRow(text: string, values?: (string | null)[]): Promise<string[]> {
     try {
       const results: QueryResult<unknown[]> | QueryResult<unknown[]>[] = await this.#send(() =>
         this.#client.query({ text, values, rowMode: "array" }),
       );
       this.#statusUnknown = false;
-      return String([results].flat().at(-1)?.rows[0]?.[0] ?? "");
+      return ([results].flat().at(-1)?.rows[0] ?? []).map((column) => String(column ?? ""));
     } catch (error) {
       this.#statusUnknown = true;
       if (!isStatementError(error)) this.#broken = true; // which includes 25006, from a standby
@@ -62,7 +84,7 @@ export class PoolConnection<Db> implements Connection<Db> {
     }
   }
 
-  async lend<T>(work: (db: Db) => T | PromiseLike<T>): Promise<T> {
+  async lend<T>(work: (db: Db) => T | PromiseLike<T>, watch?: WatchStatement): Promise<T> {
     const client = this.#client;
     const calls = new Calls();
     let lent = true;
@@ -85,7 +107,12 @@ export class PoolConnection<Db> implements Connection<Db> {
       ) {
         throw new UsageError("db.query returns a promise, and supports neither callbacks nor cursors");
       }
-      const result = queue.then(() => this.#send(() => send(args)));
+      const onSuccess = watch?.(textOf(args[0]));
+      const result = queue.then(async () => {
+        const results = (await this.#send(() => send(args))) as QueryResult | QueryResult[];
+        onSuccess?.([results].flat().map(({ command }) => command));
+        return results;
+      });
       // An error arrives before the new transaction status. An empty statement waits for that.
       queue = result.catch(() => (lent && !this.#interrupted ? client.query("").catch(ignore) : undefined));
       return calls.track(result);

@@ -6,7 +6,10 @@ import { SCHEMA } from "./schema.js";
 export interface DatabaseOptions {
   /** The `--service` of the agent that serves this database. Only own branches need it. */
   service?: string;
-  /** Default: `"read committed"`, which lock keys make safe. */
+  /**
+   * Default: `"read committed"`, which lock keys make safe. If the session's default is stricter, a client or participant
+   * without this option emits the warning `ISOLATION_LOWERED` once.
+   */
   isolation?: "read committed" | "repeatable read" | "serializable";
 }
 
@@ -28,15 +31,22 @@ export interface Reserve<Db> {
   close(): Promise<void>;
 }
 
+/** Is called when a statement is issued. It returns a function that gets the command tags if the statement succeeds. */
+export type WatchStatement = (text: string) => (commands: string[]) => void;
+
 /** `begin` and `query` return the first column of the first row, or "" if there is none. */
 export interface Connection<Db> {
   /** @internal The isolation level that `begin` sets. */
   readonly isolation: string;
+  /** @internal The session's default, if the last `begin` has set a lower level that the user has not chosen. */
+  readonly loweredFrom: string | undefined;
   /** Begins a local transaction, and calls a function of the schema in the same round trip. */
   begin(enter: "enter" | "enter_own", argument: string): Promise<string>;
   query(sql: string, values?: (string | null)[]): Promise<string>;
-  /** Calls `work` with a handle that is valid until it returns. */
-  lend<T>(work: (db: Db) => T | PromiseLike<T>): Promise<T>;
+  /** Calls `work` with a handle that is valid until it returns. `watch` sees each of its statements. */
+  lend<T>(work: (db: Db) => T | PromiseLike<T>, watch?: WatchStatement): Promise<T>;
+  /** @internal Returns what the ORM's COMMIT would throw in place of an error of `query`. */
+  commitError(error: unknown): unknown;
   /** Cancels the running statement and closes the connection, even if it is lent. Statements then fail with `reason`. */
   interrupt?(reason: unknown): void;
   /** Returns the connection to its pool, or closes it if it is broken or still in a transaction. */

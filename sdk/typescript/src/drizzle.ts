@@ -1,4 +1,4 @@
-import type { ExtractTablesWithRelations, Logger, RelationalSchemaConfig } from "drizzle-orm";
+import { DrizzleQueryError, type ExtractTablesWithRelations, type Logger, type RelationalSchemaConfig } from "drizzle-orm";
 import { type NodePgDatabase, NodePgSession, NodePgTransaction } from "drizzle-orm/node-postgres";
 import type { PgDialect } from "drizzle-orm/pg-core";
 import type { Pool, PoolClient } from "pg";
@@ -44,8 +44,10 @@ export function fromDrizzle<Schema extends Record<string, unknown>>(
     verify();
     return value;
   }
-  return fromAdapter(db.$client, { run }, options);
+  return fromAdapter(db.$client, { run, commitError }, options);
 }
+
+const commitError = (error: unknown): Error => new DrizzleQueryError("commit", [], error as Error);
 
 /**
  * Drizzle runs a statement only when it is awaited, so a forgotten `await` would commit without it. This tracks the

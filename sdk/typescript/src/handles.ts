@@ -2,11 +2,14 @@
 // a failed Promise.all, would otherwise commit by itself, or inside the transaction of the connection's next user.
 //
 // The library sends its COMMIT through the original handle, so the application gets a copy. Handles are recognized by their
-// shape, which covers hand-written adapters too. Knex and Prisma reject late statements themselves.
+// shape, which covers hand-written adapters too. Knex, Prisma and Sequelize reject late statements themselves. TypeORM's
+// handle is not copied: see typeorm.ts.
 import { isConnection } from "./driver.js";
 import { UsageError } from "./errors.js";
 import { isObject } from "./json.js";
 import { isKysely, KyselyConnection } from "./kysely.js";
+import type { Method } from "./statements.js";
+import { isTypeorm, ManagerLoan } from "./typeorm.js";
 import { excuse } from "./unhandled.js";
 
 /** The methods that send a statement in pg, mysql2 and Postgres.js. */
@@ -20,16 +23,8 @@ interface DrizzleTransaction {
   mode?: string;
 }
 
-interface TypeormManager {
-  queryRunner: { connect(): Promise<object>; broadcaster: object };
-  connection: { createEntityManager(runner: object): unknown };
-}
-
 const isDrizzle = (db: unknown): db is DrizzleTransaction =>
   isObject(db) && "nestedIndex" in db && isObject(db.session) && Boolean(db.session.client);
-
-export const isTypeorm = (db: unknown): db is TypeormManager =>
-  isObject(db) && "queryRunner" in db && isObject(db.queryRunner) && "getRepository" in db && "connection" in db;
 
 /** Returns what may be the driver's connection below a handle. */
 export async function connectionOf(db: unknown): Promise<unknown> {
@@ -40,14 +35,15 @@ export async function connectionOf(db: unknown): Promise<unknown> {
 /** Creates another object of the same class. */
 const another = (object: object, ...args: unknown[]): object => Reflect.construct(object.constructor, args);
 
+type Intercept = (name: string | symbol, member: unknown) => unknown;
+
 /** The handles of one local transaction. */
 export class Handles {
   readonly kyselyConnection = new KyselyConnection();
-  /** The copied query runners. Each counts its savepoints, so nested transactions must share one. */
-  readonly #runners = new WeakSet<object>();
+  #managerLoan: ManagerLoan | undefined;
   #ending: "commit" | "rollback" | undefined;
 
-  /** Returns the application's copy of `db`, or `db` itself if its library is unknown. */
+  /** Returns the application's copy of `db`, or `db` itself if it is TypeORM's or its library is unknown. */
   lend<Db>(db: Db): Db {
     if (isConnection(db)) return this.#guard(db);
     if (isKysely(db))
@@ -59,20 +55,31 @@ export class Handles {
       const copy = another(db, db.dialect, session, db.schema, db.nestedIndex, db.mode);
       return Object.assign(copy, { ...db, ...copy }); // with any properties that the application has added
     }
-    if (isTypeorm(db) && !this.#runners.has(db.queryRunner)) {
-      const runner = Object.create(db.queryRunner) as TypeormManager["queryRunner"];
-      this.#runners.add(runner);
-      runner.connect = async () => this.#guard(await db.queryRunner.connect());
-      runner.broadcaster = another(runner.broadcaster, runner); // which passes the manager to subscribers
-      const copy = db.connection.createEntityManager(runner) as object;
-      return Object.assign(copy, { ...db, ...copy });
-    }
+    if (isTypeorm(db)) this.#managerLoan ??= new ManagerLoan(db, (connection) => this.#guard(connection));
     return db;
+  }
+
+  /** Returns a lent handle in which `method`, if any, replaces `name`. Its other members pass through `onOther`, except in TypeORM. */
+  withMethod<Db>(handle: Db, name: string, method: Method | undefined, onOther: Intercept = (_name, member) => member): Db {
+    if (this.#managerLoan) {
+      if (method) this.#managerLoan.replace(name, method);
+      return handle;
+    }
+    return new Proxy(handle as Db & object, {
+      get: (target, key) => (key === name && method ? method : onOther(key, Reflect.get(target, key))),
+    });
+  }
+
+  /** Calls the application's code. */
+  around<T>(code: () => T): T {
+    return this.#managerLoan ? this.#managerLoan.around(code) : code();
   }
 
   /** Must precede the COMMIT or ROLLBACK. Only the first call counts. */
   close(ending: "commit" | "rollback"): void {
-    this.#ending ??= ending;
+    if (this.#ending) return;
+    this.#ending = ending;
+    this.#managerLoan?.end();
   }
 
   #guard<Client extends object>(client: Client): Client {

@@ -11,6 +11,7 @@ import { Aborted, UsageError } from "./errors.js";
 import { type Dialect, isLocal, type Local } from "./local.js";
 import { constraintChecks, type GiveUp, LocalTransaction } from "./local-transaction.js";
 import type { Operation, Transaction } from "./transaction.js";
+import { asLibrary } from "./typeorm.js";
 
 export type LocalWork<Db, T> = (db: Db, operations: Operations<Db>) => T | PromiseLike<T>;
 
@@ -39,6 +40,8 @@ export interface Ready {
 export interface Decider {
   /** Whether the local transaction may be a savepoint in a test's transaction, whose settings must not change. */
   readonly isTest: boolean;
+  /** See `AssentOptions.rawCommitErrors`. */
+  readonly rawCommitErrors: boolean;
   /** Returns whether anything needs a submission. */
   isNeeded(operations: Operation[]): boolean;
   /** Returns once the operations are ready. With `orderLater`, the result may have the step `order`. */
@@ -75,14 +78,14 @@ export async function decide<Db, T>(
   let giveUp!: GiveUp;
   const givenUp = new Promise<never>((_, reject) => (giveUp = reject));
   try {
-    const ended = transact(async (db) => {
+    const performOnce: Perform<Db> = async (db) => {
       if (performed) throw new UsageError("transaction must call its function only once: retry the whole commit instead");
       const steps = perform(db, decider.isTest ? undefined : giveUp); // a test's transaction must keep its connection
       performed = Promise.race([steps, givenUp]);
       performed.catch(ignore);
       await steps;
-    });
-    await Promise.race([ended, givenUp]);
+    };
+    await Promise.race([asLibrary(() => transact(performOnce)), givenUp]);
   } catch (error) {
     failure = { error };
   }
@@ -105,7 +108,7 @@ export async function commitLocally<Db, T>(
 ): Promise<T> {
   const dialect = await dialectOf(local);
   const perform = (db: Db, giveUp: GiveUp | undefined): Promise<Performed<T>> => {
-    const tx = new LocalTransaction(local, db, dialect, giveUp);
+    const tx = new LocalTransaction(local, db, dialect, giveUp, decider.rawCommitErrors);
     return tx.use(async (handle) => {
       await tx.records?.begin();
       const value = await tx.call(() => work(handle, tx.additions.operations), new Deadline(Infinity, signal));

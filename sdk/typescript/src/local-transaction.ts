@@ -1,5 +1,6 @@
 // An open local transaction, in which the application's code and the SDK's statements take turns.
 import { Additions } from "./additions.js";
+import { asCommitError } from "./commit-errors.js";
 import { type Deadline, ignore } from "./deadline.js";
 import { destroy, type DriverConnection, isConnection } from "./driver.js";
 import { UsageError } from "./errors.js";
@@ -36,11 +37,13 @@ export class LocalTransaction<Db> {
   readonly #db: Db;
   readonly #handles = new Handles();
   readonly #giveUp: GiveUp | undefined;
+  readonly #rawCommitErrors: boolean;
   #followed: Followed<Db> | undefined;
   #connection: DriverConnection | undefined;
 
   /** Without `giveUp`, the application's code has no time limit. */
-  constructor(local: Local<Db>, db: Db, dialect: Dialect | undefined, giveUp: GiveUp | undefined) {
+  constructor(local: Local<Db>, db: Db, dialect: Dialect | undefined, giveUp: GiveUp | undefined, rawCommitErrors: boolean) {
+    this.#rawCommitErrors = rawCommitErrors;
     this.#giveUp = giveUp;
     this.#local = local;
     this.#db = db;
@@ -75,7 +78,8 @@ export class LocalTransaction<Db> {
    * a moment later, this destroys the connection, and throws the signal's reason, the result of `tooSlow` or the driver's error.
    */
   async call<T>(code: () => T | PromiseLike<T>, limit: Deadline, tooSlow?: () => Error): Promise<T> {
-    const run = (): Promise<T> => inside(`on ${this.#local.service}`, () => this.additions.around(code));
+    const run = (): Promise<T> =>
+      inside(`on ${this.#local.service}`, () => this.#handles.around(() => this.additions.around(code)));
     if (!this.#giveUp) return run();
     let grace: NodeJS.Timeout | undefined;
     let stop!: (error: unknown) => void;
@@ -107,14 +111,19 @@ export class LocalTransaction<Db> {
 
   /** Needs an adapter with `tracking`. */
   query(statement: string): PromiseLike<object[]> {
-    return this.#local.tracking!.query(this.#db, statement);
+    return this.#local.tracking!.query(this.#db, statement).then(undefined, this.#rethrow);
   }
 
   /** Runs statements until one fails, in one round trip if the driver allows that. */
   async execute(...statements: string[]): Promise<void> {
     for (const text of this.#followed?.takesScripts ? [statements.join("; ")] : statements)
-      await this.#local.execute(this.#db, text);
+      await Promise.resolve(this.#local.execute(this.#db, text)).catch(this.#rethrow);
   }
+
+  /** The SDK's statements meet the violations and conflicts that the COMMIT of a plain transaction would. */
+  readonly #rethrow = async (error: unknown): Promise<never> => {
+    throw this.#rawCommitErrors ? error : await asCommitError(error, this.#local);
+  };
 
   /** Returns false if the driver cannot set a savepoint. The application then cannot roll back to one either. */
   async setSavepoint(name: string): Promise<boolean> {

@@ -1,9 +1,12 @@
 // Ordinary transactions of the common libraries. Their types are structural, so that none of them is imported.
 import type { Additions } from "./additions.js";
+import { driverAdapterError } from "./commit-errors.js";
 import { causes } from "./database.js";
 import { ignore } from "./deadline.js";
 import { survivePoolErrors } from "./driver.js";
 import { messageOf, UsageError } from "./errors.js";
+import { isObject } from "./json.js";
+import { transactWithoutBatches } from "./prisma-batches.js";
 import { hasCode } from "./records.js";
 
 export type Dialect = "postgres" | "mysql";
@@ -42,6 +45,12 @@ export interface Local<Db> {
   flush?(db: Db): PromiseLike<unknown>;
   /** Without this, only `nestedMethod` is followed, and its calls must not overlap. */
   readonly tracking?: Tracking<Db>;
+  /**
+   * Returns what the library's COMMIT would throw in place of an error of `execute` or `tracking.query`.
+   *
+   * @internal
+   */
+  commitError?(error: unknown): unknown;
 }
 
 export const isLocal = <Db>(local: Local<Db> | undefined): boolean =>
@@ -139,12 +148,20 @@ export function localDrizzle<Db extends { execute(statement: string): PromiseLik
   if (isSingleConnection) throw new UsageError("localDrizzle needs a pool, or concurrent calls would commit each other's work");
   survivePoolErrors(db.$client);
   const isMysql = (db as unknown as DrizzleParts).dialect?.escapeName("a") === "`a`";
+  const wrappers = new WeakMap<object, Error>();
+  function unwrap(error: Error): never {
+    if (isObject(error.cause)) wrappers.set(error.cause, error);
+    throw error.cause ?? error; // Drizzle's own message only repeats the statement
+  }
   return {
     service,
     nestedMethod: "transaction",
     transaction: (work) => db.transaction(work, config),
-    // Drizzle's own message only repeats the statement.
-    execute: (tx, statement) => tx.execute(statement).then(ignore, (error: Error) => Promise.reject(error.cause ?? error)),
+    execute: (tx, statement) => tx.execute(statement).then(ignore, unwrap),
+    commitError(error) {
+      const wrapper = wrappers.get(error as object);
+      return wrapper ? Reflect.construct(wrapper.constructor, ["commit", [], error]) : error; // without the mark in its message
+    },
     tracking: {
       dialect: () => (isMysql ? "mysql" : "postgres"),
       query: (tx, statement) => tx.execute(statement).then(rowsOf),
@@ -171,24 +188,30 @@ async function versionOf(prisma: PrismaQueries): Promise<string> {
 /**
  * Runs transactions with Prisma's `$transaction`, which gets `options`. In `commit`, its `timeout` includes the wait for the other
  * services. `reserveFirst` replaces `maxWait` and the default of `timeout` with the call's own limits.
+ *
+ * A write in a batch of the global client would commit by itself, so it throws `UsageError` unless `allowBatches` is set.
  */
 export function localPrisma<Db extends { $executeRawUnsafe(statement: string): PromiseLike<unknown> }, Options>(
   service: string,
   prisma: { $connect: unknown; $transaction(work: (tx: Db) => Promise<void>, options?: Options): Promise<unknown> },
   options?: Options,
+  { allowBatches = false }: { allowBatches?: boolean } = {},
 ): Local<Db> {
   if (typeof prisma?.$connect !== "function")
     throw new UsageError("localPrisma needs a service name and the client itself: a nested transaction cannot decide");
+  const transact = (work: (tx: Db) => Promise<void>, settings: Options | undefined): Promise<unknown> =>
+    allowBatches ? prisma.$transaction(work, settings) : transactWithoutBatches(prisma, work, settings);
   return {
     service,
     nestedMethod: "$transaction",
     transaction(work) {
       const limits = timeLimits.get(work);
-      if (!limits) return prisma.$transaction(work, options);
+      if (!limits) return transact(work, options);
       const { timeout = limits.transactionMs } = (options ?? {}) as { timeout?: number };
-      return prisma.$transaction(work, { ...options, maxWait: limits.waitMs, timeout } as Options);
+      return transact(work, { ...options, maxWait: limits.waitMs, timeout } as Options);
     },
     execute: (tx, statement) => tx.$executeRawUnsafe(statement),
+    commitError: (error) => driverAdapterError(error) ?? error,
     tracking: {
       dialect: async () => (/^\d/.test(await versionOf(prisma as unknown as PrismaQueries)) ? "mysql" : "postgres"),
       lacksSavepoints: () => !prismaVersions.get(prisma)?.includes("MariaDB"),

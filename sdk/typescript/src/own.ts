@@ -1,4 +1,6 @@
 import type { Attempt } from "./attempt.js";
+import { BranchSavepoints, SavepointReport } from "./branch-savepoints.js";
+import { asCommitError } from "./commit-errors.js";
 import {
   abandon,
   type Connection,
@@ -12,6 +14,7 @@ import {
 } from "./database.js";
 import { ignore } from "./deadline.js";
 import { messageOf, UsageError } from "./errors.js";
+import { IsolationReport, isStricter } from "./isolation.js";
 import { Joined } from "./joined.js";
 import { stringify } from "./json.js";
 import { LateLockReport, Snapshot } from "./late-lock.js";
@@ -25,20 +28,30 @@ export class MaybePrepared extends Error {
   override readonly name = "MaybePrepared";
 }
 
+/** The client's options for own branches. */
+export interface OwnSettings {
+  poolTimeouts?: boolean;
+  ignoreSavepoints?: boolean;
+  rawCommitErrors?: boolean;
+}
+
 /** Runs local transactions as own branches, in the sequence of sdk/sql/README.md. */
 export class OwnBranches<Db> {
   readonly service: string;
   readonly #database: Database<Db>;
-  readonly #poolTimeouts: boolean;
+  readonly #settings: OwnSettings;
   readonly #install = once(install);
   readonly #lateLocks = new LateLockReport();
+  readonly #savepointReport = new SavepointReport();
+  readonly #isolation: IsolationReport;
 
-  constructor(database: Database<Db>, poolTimeouts: boolean) {
+  constructor(database: Database<Db>, { poolTimeouts, ignoreSavepoints, rawCommitErrors }: OwnSettings) {
     if (!database.service)
       throw new UsageError('the own database needs the name of its agent, as in fromPg(pool, { service: "shop-db" })');
     this.service = database.service;
     this.#database = database;
-    this.#poolTimeouts = poolTimeouts;
+    this.#settings = { poolTimeouts, ignoreSavepoints, rawCommitErrors };
+    this.#isolation = new IsolationReport(this.service);
   }
 
   /**
@@ -56,7 +69,7 @@ export class OwnBranches<Db> {
       spare = this.#database.size > SPARE.run ? SPARE.join : 0; // even in a pool of two, a join must get past `run`
     }
     const connecting = this.#database.connect(spare, attempt.deadline);
-    const waiting = this.#poolTimeouts ? connecting : attempt.whileActive(connecting);
+    const waiting = this.#settings.poolTimeouts ? connecting : attempt.whileActive(connecting);
     const connection = await waiting.catch((error: unknown) => {
       abandon(connecting);
       throw error;
@@ -65,8 +78,7 @@ export class OwnBranches<Db> {
     try {
       await this.#install(connection);
       ticket ??= await enlist();
-      if (["repeatable read", "serializable"].includes(connection.isolation))
-        attempt.snapshot = new Snapshot(this.service, locks, this.#lateLocks);
+      if (isStricter(connection.isolation)) attempt.snapshot = new Snapshot(this.service, locks, this.#lateLocks);
       return await this.#transact(attempt, connection, ticket, work);
     } catch (error) {
       if (TIMED_OUT.includes(serverError(error)?.sqlstate ?? "")) await attempt.throwIfAborted();
@@ -77,21 +89,27 @@ export class OwnBranches<Db> {
   }
 
   async #transact<T>(attempt: Attempt, connection: Connection<Db>, ticket: unknown, work: (db: Db) => Promise<T>): Promise<T> {
+    const savepoints = this.#settings.ignoreSavepoints ? undefined : new BranchSavepoints(this.#savepointReport);
+    attempt.savepoints = savepoints;
+    const rethrow = async (error: unknown): Promise<never> => {
+      throw this.#settings.rawCommitErrors ? error : await asCommitError(error, connection);
+    };
     try {
       await connection.begin("enter_own", stringify(ticket)).catch(explain);
+      this.#isolation.check(connection);
       const { value, sealed } = await attempt.stop.during(
         (reason) => connection.interrupt?.(reason),
-        async () => ({
-          value: await connection.lend(work),
-          sealed: await connection.query("SELECT assent_v1.seal()").catch(explain),
-        }),
+        async () => {
+          const returned = await connection.lend(work, savepoints?.watch);
+          savepoints?.check();
+          return { value: returned, sealed: await connection.query("SELECT assent_v1.seal()").catch(explain).catch(rethrow) };
+        },
       );
       attempt.stop.check();
       const { prepare } = JSON.parse(sealed) as { prepare: string };
       await connection.query(prepare).catch((error: unknown) => {
-        throw isStatementError(error)
-          ? error
-          : new MaybePrepared(`could not prepare the branch of ${this.service}: ${messageOf(error)}`, { cause: error });
+        if (isStatementError(error)) return rethrow(error);
+        throw new MaybePrepared(`could not prepare the branch of ${this.service}: ${messageOf(error)}`, { cause: error });
       });
       return value;
     } catch (error) {

@@ -6,11 +6,11 @@ import { PoolConnection } from "./connection.js";
 import { abandon, type Connection, type Database, type DatabaseOptions, type Reserve, serverError } from "./database.js";
 import { Deadline, ignore } from "./deadline.js";
 import { UsageError } from "./errors.js";
+import { ISOLATION_LEVELS } from "./isolation.js";
 import { greetsLikeMysql, SUPPORTED } from "./mysql.js";
 
 const CONNECT_MS = 10_000;
 const CLOSE_MS = 2000;
-const ISOLATION_LEVELS = ["read committed", "repeatable read", "serializable"];
 const admissions = new WeakMap<Pool, Admission>();
 
 export function checkPool(pool: Pool): void {
@@ -22,13 +22,15 @@ export function checkPool(pool: Pool): void {
 
 /** Adapts any ORM that can send its statements through a client of `pool`. */
 export function fromAdapter<Db>(pool: Pool, adapter: Adapter<Db>, options: DatabaseOptions = {}): Database<Db> {
-  const { service, isolation = "read committed" } = options;
+  const { service, isolation } = options;
   checkPool(pool);
   if (typeof adapter?.run !== "function") throw new UsageError("the adapter needs a method run(client, work)");
-  if (!ISOLATION_LEVELS.includes(isolation)) throw new UsageError(`isolation must be one of: ${ISOLATION_LEVELS.join(", ")}`);
+  if (isolation !== undefined && !ISOLATION_LEVELS.includes(isolation))
+    throw new UsageError(`isolation must be one of: ${ISOLATION_LEVELS.join(", ")}`);
   // Without a listener, an idle connection that breaks ends the process. The pool discards it in any case.
   if (pool.listenerCount("error") === 0) pool.on("error", ignore);
   let hasConnected = false;
+  let hasWarnedOfConnect = false;
 
   async function connect(source: Pool, spare: number, deadline: Deadline): Promise<Connection<Db> | undefined> {
     const admission = admissions.get(source) ?? new Admission(source.options.max);
@@ -55,6 +57,14 @@ export function fromAdapter<Db>(pool: Pool, adapter: Adapter<Db>, options: Datab
 
   function reserve(limits: { min: number; max: number }): Reserve<Db> {
     let source = clone(pool, limits);
+    if (source.connect !== pool.connect && !hasWarnedOfConnect) {
+      hasWarnedOfConnect = true;
+      process.emitWarning(
+        "the pool overrides connect(), which a participant's extra connections do not call, so a handler may lack the role or " +
+          "tenant that it sets: set up connections in the pool's options, or in its connect or acquire event",
+        "AssentWarning",
+      );
+    }
     return {
       connect: (deadline) => connect(source, 0, deadline),
       async close() {

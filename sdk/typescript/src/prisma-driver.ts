@@ -38,6 +38,12 @@ export class AssentPrismaPg extends PrismaPg {
     return offers.run(offer, start, offer);
   }
 
+  /** @internal Returns what Prisma makes of one of pg's errors. */
+  async convert(failure: unknown): Promise<unknown> {
+    const failing = await this.#transactionOn({ query: () => Promise.reject(failure) } as Queryable);
+    return failing.executeRaw({ sql: "COMMIT", args: [], argTypes: [] }).catch((converted: unknown) => converted);
+  }
+
   override async connect(): Promise<Driver> {
     const driver = await super.connect();
     // PrismaPg mistakes the pool of another copy of pg for settings, and would connect to the default database.

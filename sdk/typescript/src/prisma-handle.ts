@@ -2,36 +2,14 @@
 import { Calls, forgottenAwait } from "./awaited.js";
 import { UsageError } from "./errors.js";
 import { isObject } from "./json.js";
+import { FOREIGN_BATCH } from "./prisma-batches.js";
 
 export interface Client {
   $extends(extension: object): Client;
   $transaction<T>(work: (tx: Client) => Promise<T>, options?: { maxWait: number; timeout: number }): Promise<T>;
 }
 
-interface Intercepted {
-  args: unknown;
-  query(args: unknown): PromiseLike<unknown>;
-  __internalParams?: { transaction?: { kind: string } };
-}
-
 const READS = /^(find|count$|aggregate$|groupBy$)/;
-const FOREIGN_BATCH =
-  "prisma.$transaction([…]) commits by itself, so it cannot include a query of db: use db.$transaction, or pass fromPrisma a client without the extension that calls it";
-
-/**
- * The last extension of every handle. A batch on the global client, as in Prisma's recipe for row-level security, moves
- * a query to a new transaction. Awaiting the query here moves it back, but the rest of the batch would still commit by
- * itself, so the batch is rejected. Only an undocumented argument reveals it.
- */
-export const rejectBatches = {
-  name: "assent",
-  query: {
-    async $allOperations({ args, query, __internalParams: request }: Intercepted): Promise<unknown> {
-      if (request?.transaction?.kind === "batch") throw new UsageError(FOREIGN_BATCH);
-      return await query(args);
-    },
-  },
-};
 
 /** Watches the handles of one transaction. Prisma sends a query only when it is awaited. */
 export class Handles {

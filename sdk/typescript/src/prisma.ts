@@ -4,8 +4,9 @@ import { LONGEST_TIMER_MS } from "./deadline.js";
 import { UsageError } from "./errors.js";
 import { SUPPORTED } from "./mysql.js";
 import { fromAdapter } from "./pool.js";
+import { rejectBatches } from "./prisma-batches.js";
 import { AssentPrismaPg } from "./prisma-driver.js";
-import { type Client, Handles, rejectBatches } from "./prisma-handle.js";
+import { type Client, Handles } from "./prisma-handle.js";
 
 export { AssentPrismaPg };
 
@@ -51,7 +52,7 @@ export function fromPrisma<PrismaClient extends { $transaction: unknown; $extend
       }, NO_TIMEOUTS),
     );
   }
-  return fromAdapter(adapter.pool, { run, serverError }, options);
+  return fromAdapter(adapter.pool, { run, serverError, commitError: (error) => adapter.convert(error) }, options);
 }
 
 interface PrismaError {

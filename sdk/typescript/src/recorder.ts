@@ -102,6 +102,7 @@ export class Recorder<Db = never> extends Assent<Db> {
     };
     return {
       isTest: true,
+      rawCommitErrors: false,
       isNeeded(operations) {
         signal?.throwIfAborted();
         return operations.length > 0 || Boolean(key) || Boolean(locks?.length);

@@ -3,6 +3,7 @@
 import { causes } from "./database.js";
 import { messageOf, UsageError } from "./errors.js";
 import { newId } from "./ids.js";
+import { isObject } from "./json.js";
 
 /** Sends a statement before any that is started later, and returns its rows. */
 export type Query = (statement: string) => PromiseLike<object[]>;
@@ -196,10 +197,13 @@ export class MysqlRecords extends Records {
   }
 }
 
-/** Drivers have the server's code in `code`, `errno` or `sqlState`. Prisma quotes it in the message, and nests MySQL's SQLSTATE. */
+/**
+ * Drivers have the server's code in `code`, `errno` or `sqlState`. Sequelize keeps the driver's error in `original`. Prisma quotes
+ * the code in the message, and nests MySQL's SQLSTATE.
+ */
 export function hasCode(error: unknown, wanted: string): boolean {
   return [...causes(error)].some((cause) => {
-    const { code, errno, sqlState, meta } = cause;
+    const { code, errno, sqlState, meta } = isObject(cause.original) ? cause.original : cause;
     const state = (meta as { driverAdapterError?: { cause?: { state?: string } } } | undefined)?.driverAdapterError?.cause?.state;
     return [code, String(errno), sqlState, state].includes(wanted) || messageOf(cause).includes(`\`${wanted}\``);
   });

@@ -152,7 +152,7 @@ export class ReserveFirst<Db, T> {
   #perform(db: Db, giveUp: GiveUp | undefined): Promise<Performed<T>> {
     const { local, work } = this.#call;
     const { transaction, dialect } = this.#ready;
-    const tx = new LocalTransaction(local, db, dialect, giveUp);
+    const tx = new LocalTransaction(local, db, dialect, giveUp, this.#decider.rawCommitErrors);
     return tx.use(async (handle) => {
       const check = await this.#guard(tx);
       const workAndFlush = async (): Promise<T> => {

@@ -1,12 +1,14 @@
 // Connects an ORM's handle to the additions of its local transaction, so that they follow its savepoints.
 import type { Additions } from "./additions.js";
-import { connectionOf, type Handles, isTypeorm } from "./handles.js";
+import { isConnection } from "./driver.js";
+import { connectionOf, type Handles } from "./handles.js";
 import { isObject } from "./json.js";
 import { isKysely } from "./kysely.js";
 import type { Local } from "./local.js";
 import { NestedCalls } from "./nested-calls.js";
 import type { Records } from "./records.js";
 import { type Method, Statements } from "./statements.js";
+import { isTypeorm } from "./typeorm.js";
 
 export interface Followed<Db> {
   /** The handle for the application. */
@@ -32,10 +34,11 @@ export async function followSavepoints<Db>(
   handles: Handles,
 ): Promise<Followed<Db>> {
   const lent = handles.lend(db);
-  if (!records) return { handle: method ? countAdditions(lent, method, additions) : lent };
+  if (!records) return { handle: method ? countAdditions(lent, method, additions, handles) : lent };
   const statements = new Statements(additions.nested, records);
   const attached = await (isTypeorm(db) ? connectionOf(db) : tracking?.attach?.(db, additions));
-  const connection = isKysely(db) ? handles.kyselyConnection : (attached as { query: Method } | undefined);
+  const driver = attached ?? (isConnection(db) ? db : undefined); // the latter in a hand-written adapter for pg or mysql2
+  const connection = isKysely(db) ? handles.kyselyConnection : (driver as { query: Method } | undefined);
   const unwatch = typeof connection?.query === "function" ? statements.watchConnection(connection) : undefined;
   const calls = new NestedCalls();
   let savepoints = 0;
@@ -74,22 +77,19 @@ export async function followSavepoints<Db>(
   };
 
   function follow(handle: Db): Db {
-    return new Proxy(handle as Db & object, {
-      get(target, name) {
-        const member: unknown = Reflect.get(target, name);
-        if (name === method && typeof member === "function")
-          return (work: unknown, ...options: unknown[]): unknown => {
-            const nest = (start: unknown): unknown => member.call(target, start, ...options);
-            if (Array.isArray(work)) return nestWith(nest, () => inSequence(work));
-            return typeof work === "function" ? nestWith(nest, work as (inner: Db) => unknown) : nest(work);
-          };
-        additions.nested.noteWork();
-        const isRaw = typeof name === "string" && PRISMA_RAW.test(name) && typeof member === "function";
-        return isRaw ? statements.watchRaw(member.bind(target)) : member;
-      },
+    const member: unknown = Reflect.get(handle as object, method!);
+    const nestOrBatch = (work: unknown, ...options: unknown[]): unknown => {
+      const nest = (start: unknown): unknown => (member as Method).call(handle, start, ...options);
+      if (Array.isArray(work)) return nestWith(nest, () => inSequence(work));
+      return typeof work === "function" ? nestWith(nest, work as (inner: Db) => unknown) : nest(work);
+    };
+    return handles.withMethod(handle, method!, typeof member === "function" ? nestOrBatch : undefined, (name, other) => {
+      additions.nested.noteWork();
+      const isRaw = typeof name === "string" && PRISMA_RAW.test(name) && typeof other === "function";
+      return isRaw ? statements.watchRaw(other.bind(handle)) : other;
     });
   }
-  const takesScripts = isObject(connection) && "connectionParameters" in connection && !("native" in connection);
+  const takesScripts = isObject(attached) && "connectionParameters" in attached && !("native" in attached);
   return {
     handle: method ? follow(lent) : lent,
     connection,
@@ -107,13 +107,14 @@ async function inSequence(queries: unknown[]): Promise<unknown[]> {
 }
 
 /** Returns a handle whose nested transactions drop what was added since their call, if they fail. */
-function countAdditions<Db>(db: Db, method: string, additions: Additions<Db>): Db {
-  const handle = db as Db & object;
-  const nest: unknown = Reflect.get(handle, method);
+function countAdditions<Db>(db: Db, method: string, additions: Additions<Db>, handles: Handles): Db {
+  const nest: unknown = Reflect.get(db as object, method);
   if (typeof nest !== "function") return db;
   const nested = async (work: unknown, ...options: unknown[]): Promise<unknown> => {
     const undo = additions.checkpoint();
-    const followed = typeof work === "function" ? (inner: Db): unknown => work(countAdditions(inner, method, additions)) : work;
+    let followed = work;
+    if (Array.isArray(work)) followed = () => inSequence(work);
+    if (typeof work === "function") followed = (inner: Db): unknown => work(countAdditions(inner, method, additions, handles));
     try {
       return await nest.call(db, followed, ...options);
     } catch (error) {
@@ -121,5 +122,5 @@ function countAdditions<Db>(db: Db, method: string, additions: Additions<Db>): D
       throw error;
     }
   };
-  return new Proxy(handle, { get: (target, name) => (name === method ? nested : Reflect.get(target, name)) });
+  return handles.withMethod(db, method, nested);
 }

@@ -80,7 +80,7 @@ export class Statements {
 }
 
 /** Returns the SQL in the first argument of a query: a string, a template's parts, or an object that has the text. */
-function textOf(query: unknown): string {
+export function textOf(query: unknown): string {
   const { text, sql } = (query ?? {}) as { text?: unknown; sql?: unknown };
   const found = Array.isArray(query) ? query.join("?") : (text ?? sql ?? query);
   return typeof found === "string" ? found : "";

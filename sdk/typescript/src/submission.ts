@@ -23,6 +23,7 @@ export interface LocalRequest {
   fields: { idempotency_key?: string; decided_by: { service: string; locks?: object[] } };
   wait: "decided" | undefined;
   failFast: boolean;
+  rawCommitErrors: boolean;
   background: BackgroundChecks | undefined;
   signal: AbortSignal | undefined;
   /** Starts the deadline, which must not include the local work. */
@@ -62,6 +63,10 @@ export class Submission implements Decider {
     this.#api = api;
     this.#ids = ids;
     this.#request = request;
+  }
+
+  get rawCommitErrors(): boolean {
+    return this.#request.rawCommitErrors;
   }
 
   get hasResponse(): boolean {
@@ -159,5 +164,7 @@ export class Submission implements Decider {
       const local = failure ? `failed with "${messageOf(failure.error)}"` : "succeeded";
       throw new OutcomeUnknown(id, `the local COMMIT ${local}, and the check has not responded: ${messageOf(error)}`);
     }
+    // An after-commit hook has thrown, or the response to the COMMIT was lost. The caller must not take either for an abort.
+    if (failure) console.error(`assent: transaction ${id} has committed, but its local transaction then threw:`, failure.error);
   }
 }

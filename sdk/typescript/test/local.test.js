@@ -85,13 +85,6 @@ for (const name of ["pg", "Drizzle", "Prisma", "Knex"]) {
       await assertCounts(id, 1);
     });
 
-    test("a refusal rolls the order back", () =>
-      assertFails(
-        locals[name],
-        { also: (_db, payload) => (payload.refuse = "no funds") },
-        { reason: "VOTED_NO", code: "declined" },
-      ));
-
     test("a conflict repeats the local work", async () => {
       const id = randomUUID();
       const refusals = ["conflict"];
@@ -124,27 +117,8 @@ for (const name of ["pg", "Drizzle", "Prisma", "Knex"]) {
   });
 }
 
-for (const [name, nest] of Object.entries({ Drizzle: "transaction", Prisma: "$transaction", Knex: "transaction" })) {
-  test(`a nested transaction of ${name} takes its operations with it when it rolls back`, async () => {
-    const [kept, undone] = [randomUUID(), randomUUID()];
-    await assent.commit(locals[name], LONG, async (db, operations) => {
-      async function place(tx, id) {
-        await locals[name].execute(tx, `INSERT INTO orders VALUES ('${id}')`);
-        operations.push({ service: "bank", payload: { id } });
-        if (id === undone) throw new RangeError();
-      }
-      await db[nest](async (tx) => {
-        await place(tx, kept);
-        await assert.rejects(
-          tx[nest]((inner) => place(inner, undone)),
-          RangeError,
-        );
-      });
-    });
-    await assertCounts(kept, 1);
-    await assertCounts(undone, 0);
-  });
-}
+test("a refusal reaches the caller with its code", () =>
+  assertFails(locals.pg, { also: (_db, payload) => (payload.refuse = "no funds") }, { reason: "VOTED_NO", code: "declined" }));
 
 test("a failed COMMIT releases the payment", () =>
   assertFails({ ...locals.pg, tracking: undefined }, { also: (db) => violate(locals.pg, db) }, isUniqueViolation));
@@ -236,10 +210,12 @@ test("a function without operations commits locally, and cannot add one later", 
   await assertCounts("free", 1, 0);
 });
 
-test("a COMMIT whose response is lost is reported as a commit", async () => {
+test("a COMMIT whose response is lost is reported as a commit, and logged", async (t) => {
+  const logged = t.mock.method(console, "error", () => {});
   const transaction = (work) => locals.pg.transaction(work).then(() => Promise.reject(new Error("connection lost")));
   await order({ ...locals.pg, transaction }, "unconfirmed");
   await assertCounts("unconfirmed", 1);
+  assert.equal(logged.mock.calls[0].arguments[1].message, "connection lost");
 });
 
 test("a COMMIT that the agent does not find is not retried", async () => {

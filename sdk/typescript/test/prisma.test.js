@@ -120,30 +120,6 @@ test("a batch cannot mix the handle with the global client", async () => {
   }
 });
 
-test("each Prisma extension applies once, inside the branch", async () => {
-  const extended = prisma
-    .$extends({
-      query: { order: { create: ({ args, query }) => query({ data: { ...args.data, price: args.data.price + 1 } }) } },
-      result: { order: { cents: { needs: { price: true }, compute: ({ price }) => price * 100 } } },
-    })
-    .$extends({
-      client: {
-        $place(id) {
-          return create(this, id);
-        },
-      },
-      model: {
-        order: {
-          create({ data }) {
-            return create(Prisma.getExtensionContext(this).$parent, `web/${data.id}`);
-          },
-        },
-      },
-    });
-  assert.deepEqual(await run(async (db) => [(await db.$place("a")).cents, await prisma.order.count()], extended), [200, 0]);
-  assert.deepEqual(await takeOrders(), ["web/a"]);
-});
-
 for (const [what, forget] of Object.entries({
   write: (db) => void create(db, "b"),
   "write that selects a relation": (db) => void create(db, "b").lines(),

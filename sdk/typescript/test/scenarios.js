@@ -27,6 +27,17 @@ export function localKysely(service, engine, pool) {
   };
 }
 
+/** The README's adapter. */
+export function localSequelize(service, sequelize) {
+  const execute = (transaction, statement) => sequelize.query(statement, { transaction });
+  return {
+    service,
+    transaction: (work) => sequelize.transaction(work),
+    execute,
+    tracking: { dialect: () => sequelize.getDialect(), query: async (...args) => (await execute(...args))[0] },
+  };
+}
+
 /** Returns the numbers from the first bound to the last. */
 function numbers(bounds) {
   const [first, last = first] = bounds.map(Number);

@@ -1,0 +1,238 @@
+// What the table of differential.test.js does not show: warnings, compatibility switches, and unusual uses of a library.
+import assert from "node:assert/strict";
+import { randomUUID } from "node:crypto";
+import { after, before, describe, test } from "node:test";
+import { Assent, localDrizzle, localPrisma, participant } from "@assent-tx/sdk";
+import { fromDrizzle } from "@assent-tx/sdk/drizzle";
+import { fromPg } from "@assent-tx/sdk/pg";
+import { AssentPrismaPg, fromPrisma } from "@assent-tx/sdk/prisma";
+import { Recorder, startCoordinator } from "@assent-tx/sdk/testing";
+import { DrizzleQueryError } from "drizzle-orm";
+import { drizzle } from "drizzle-orm/node-postgres";
+import { DatabaseError, Pool } from "pg";
+import { DataSource } from "typeorm";
+import { z } from "zod";
+import { Prisma, PrismaClient } from "./prisma/dist/generated/prisma/client.js";
+import { localTypeorm, Undo, undo } from "./scenarios.js";
+import { cleanupsOf, createDatabase, gate, listen, until } from "./support.js";
+
+const LONG = { timeoutMs: 240_000, idleTimeoutMs: 240_000 };
+const PATIENT = { maxWait: 240_000, timeout: 240_000 };
+const SHOP = { service: "shop-db" };
+const PAY = { service: "bank", payload: 1 };
+const VIOLATE = "INSERT INTO orders VALUES ('a', 1), ('b', 1)";
+const cleanups = [];
+let shop, bank, coordinator, adapter, prisma, source;
+
+async function serve(defer, name, database, handler) {
+  const server = await listen();
+  const service = participant(name, database, { url: server.url, coordinator: { endpoints: coordinator.url } })
+    .operation("run", z.any(), handler)
+    .action("charge", z.any(), handler, { undo() {} });
+  server.server.on("request", service.node);
+  defer(server.close, () => service.close());
+  await service.register();
+}
+
+before(async () => {
+  shop = await createDatabase("CREATE TABLE orders (id text PRIMARY KEY, price int UNIQUE DEFERRABLE INITIALLY DEFERRED)");
+  bank = await createDatabase("SELECT");
+  coordinator = await startCoordinator();
+  await coordinator.startAgent("shop-db", shop.dsn);
+  adapter = new AssentPrismaPg(shop.pool);
+  prisma = new PrismaClient({ adapter });
+  source = await new DataSource({ type: "postgres", url: shop.dsn }).initialize();
+  cleanups.push(shop.drop, bank.drop, coordinator.stop, () => source.destroy());
+  await serve(cleanups.push.bind(cleanups), "bank", fromPg(bank.pool), () => {});
+});
+
+after(async () => {
+  for (const cleanup of cleanups.toReversed()) await cleanup();
+});
+
+function client(t, options) {
+  const assent = new Assent({ endpoints: coordinator.url, own: fromPg(shop.pool, SHOP), ...options });
+  t.after(() => assent.close());
+  return assent;
+}
+
+const inBranch = (assent, work) => assent.run({ ...LONG, locks: ["orders"] }, work);
+
+/** Returns a function that lists the warnings which match `pattern`. */
+function watchWarnings(t, pattern) {
+  const { mock } = t.mock.method(process, "emitWarning", () => {});
+  return () => mock.calls.map((call) => call.arguments[0]).filter((message) => pattern.test(message));
+}
+
+async function takeOrders() {
+  await until(async () => (await shop.prepared()).length === 0);
+  return shop.value("WITH taken AS (DELETE FROM orders RETURNING id) SELECT ARRAY(SELECT id FROM taken ORDER BY 1)");
+}
+
+void describe("a branch's savepoints", () => {
+  const STEPS = {
+    defer: (tx) => tx.do([PAY]),
+    act: (tx) => tx.act("bank", "charge", 1),
+    rejected: (tx) => assert.rejects(tx.defer("missing", 1), { name: "Rejected" }),
+    "defer beside SAVEPOINT a": (tx) => Promise.all([tx.db.query("SAVEPOINT a"), STEPS.defer(tx)]),
+    "defer beside ROLLBACK TO a": (tx) => Promise.all([tx.db.query("ROLLBACK TO a"), STEPS.defer(tx)]),
+  };
+  const perform = (assent, steps) =>
+    inBranch(assent, async (tx) => {
+      for (const step of steps) await (STEPS[step]?.(tx) ?? tx.db.query(step));
+    });
+
+  test("fail the transaction only if a rollback has passed over a deferred step", async (t) => {
+    const assent = client(t);
+    for (const steps of [
+      ["SAVEPOINT a", "defer", "SAVEPOINT b", "RELEASE b", "ROLLBACK TO a"],
+      ["SAVEPOINT a", "defer", "SAVEPOINT a", "RELEASE a", "ROLLBACK TO a"],
+      ["SAVEPOINT a", "ROLLBACK TO a", "defer", "ROLLBACK TO a"],
+      ["SELECT 1; /* first */ SAVEPOINT A", "defer", 'ROLLBACK TRANSACTION TO SAVEPOINT "a"; RELEASE a -- last'],
+      ['SAVEPOINT "a-1"', "defer", 'SAVEPOINT "A-1"', 'ROLLBACK TO "a-1"'],
+    ])
+      await assert.rejects(perform(assent, steps), { name: "UsageError", message: /for bank.*ignoreSavepoints/ }, String(steps));
+    for (const steps of [
+      ["SAVEPOINT a", "defer", "SAVEPOINT a", "ROLLBACK TO a"],
+      ["SAVEPOINT a", "rejected", "ROLLBACK TO a"],
+      ["SAVEPOINT a", "defer", "SAVEPOINT b; SELECT '; ROLLBACK TO a ', $$; ROLLBACK TO a $$"],
+      ["defer beside SAVEPOINT a", "defer beside ROLLBACK TO a"],
+    ])
+      await perform(assent, steps);
+  });
+
+  test("are not followed with ignoreSavepoints", (t) =>
+    perform(client(t, { ignoreSavepoints: true }), ["SAVEPOINT a", "defer", "ROLLBACK TO a"]));
+
+  test("cause one warning for immediate steps", async (t) => {
+    const warnings = watchWarnings(t, /^STEP_NOT_UNDONE: .* at bank/);
+    const assent = client(t);
+    await perform(assent, ["SAVEPOINT a", "act", "RELEASE a"]);
+    assert.equal(warnings().length, 0);
+    for (let n = 0; n < 2; n++) await perform(assent, ["SAVEPOINT a", "act", "ROLLBACK TO a"]);
+    assert.equal(warnings().length, 1);
+  });
+});
+
+test("a client and a participant warn once if they lower a level that nobody has chosen", async (t) => {
+  const defer = cleanupsOf(t);
+  const warnings = watchWarnings(t, /^ISOLATION_LOWERED: .*isolation: "serializable"/);
+  const strict = new Pool({ connectionString: shop.dsn, options: "-c default_transaction_isolation=serializable" });
+  defer(() => strict.end());
+  for (const [pool, isolation, count] of [
+    [shop.pool, undefined, 0],
+    [strict, "read committed", 0],
+    [strict, undefined, 2],
+  ]) {
+    const own = fromPg(pool, { ...SHOP, isolation });
+    const name = `desk-${randomUUID()}`;
+    await serve(defer, name, own, () => {});
+    const assent = client(t, { own });
+    for (let n = 0; n < 2; n++) await inBranch(assent, (tx) => tx.defer(name, 1));
+    assert.equal(warnings().length, count);
+  }
+});
+
+test("a participant warns once if its extra connections would bypass the pool's connect", (t) => {
+  const warnings = watchWarnings(t, /overrides connect/);
+  class TenantPool extends Pool {
+    connect() {}
+  }
+  for (const [pool, count] of [
+    [new Pool(), 0],
+    [new (class extends Pool {})(), 0],
+    [new TenantPool(), 1],
+  ]) {
+    participant("desk", fromPg(pool), { url: "http://127.0.0.1", coordinator: { endpoints: coordinator.url } });
+    assert.equal(warnings().length, count);
+  }
+});
+
+test("a late violation keeps the members of the raw error, and rawCommitErrors keeps its class", async (t) => {
+  const db = drizzle(shop.pool);
+  const reserve = (local) => (assent) => assent.reserveFirst(local, [PAY], LONG, (tx) => local.execute(tx, VIOLATE));
+  const isAdapterError = (error) => error.name === "DriverAdapterError";
+  const isDrizzleError = (error) => error instanceof DrizzleQueryError && error.query === "commit";
+  for (const [own, call, isUsual, Raw, code] of [
+    [undefined, reserve(localDrizzle("shop-db", db)), isDrizzleError, DatabaseError, "23505"],
+    [undefined, reserve(localPrisma("shop-db", prisma)), isAdapterError, Prisma.PrismaClientKnownRequestError, "P2010"],
+    [fromDrizzle(db, SHOP), (assent) => inBranch(assent, (tx) => tx.db.execute(VIOLATE)), isDrizzleError, DatabaseError, "23505"],
+    [
+      fromPrisma(prisma, adapter, SHOP),
+      (assent) => inBranch(assent, (tx) => tx.db.$executeRawUnsafe(VIOLATE)),
+      isAdapterError,
+      DatabaseError,
+      "23505",
+    ],
+  ]) {
+    await assert.rejects(call(client(t, { own })), (error) => isUsual(error) && error.code === code && !!JSON.stringify(error));
+    await assert.rejects(call(client(t, { own, rawCommitErrors: true })), (error) => error instanceof Raw && error.code === code);
+  }
+});
+
+void describe("localPrisma", () => {
+  const create = (db, id = "a") => db.order.create({ data: { id, price: 1 } });
+  const commit = (local, work) => new Recorder().commit(local, work);
+
+  test("lets a write leave in a batch only with allowBatches", async () => {
+    const leak = (tx) => prisma.$transaction([create(tx)]).then(undo);
+    await assert.rejects(commit(localPrisma("shop-db", prisma, PATIENT), leak), /commits by itself/);
+    assert.deepEqual(await takeOrders(), []);
+    await assert.rejects(commit(localPrisma("shop-db", prisma, PATIENT, { allowBatches: true }), leak), Undo);
+    assert.deepEqual(await takeOrders(), ["a"]);
+  });
+
+  test("keeps a batch of its handle in the transaction, even without tracking", async () => {
+    const local = { ...localPrisma("shop-db", prisma, PATIENT), tracking: undefined };
+    await assert.rejects(
+      commit(local, (tx) => tx.$transaction([create(tx)]).then(undo)),
+      Undo,
+    );
+    assert.deepEqual(await takeOrders(), []);
+  });
+
+  test("follows a wrapper that picks a tenant's client for each call, or has its own $transaction", async () => {
+    const prefixed = (prefix) =>
+      prisma.$extends({ query: { order: { create: ({ args, query }) => query({ data: { ...args.data, id: prefix } }) } } });
+    let current = prefixed("first");
+    const routing = localPrisma("shop-db", new Proxy({}, { get: (_, name) => current[name] }), PATIENT);
+    current = prefixed("second");
+    await commit(routing, (tx) => create(tx));
+    assert.deepEqual(await takeOrders(), ["second"]);
+
+    const $transaction = (work, options) => prefixed("third").$transaction(work, options);
+    const overriding = new Proxy(prisma, { get: (target, name) => (name === "$transaction" ? $transaction : target[name]) });
+    await commit(localPrisma("shop-db", overriding, PATIENT), (tx) => create(tx));
+    assert.deepEqual(await takeOrders(), ["third"]);
+  });
+});
+
+void describe("a TypeORM query runner that the application keeps", () => {
+  const insert = (manager, id) => manager.query("INSERT INTO orders (id) VALUES ($1)", [id]);
+  function openRunner(t) {
+    const runner = source.createQueryRunner();
+    t.after(() => runner.release());
+    return [runner, { ...localTypeorm("shop-db", source), transaction: (work) => runner.manager.transaction(work) }];
+  }
+
+  test("rejects the late tasks of a local commit, and serves all other code", async (t) => {
+    const [runner, local] = openRunner(t);
+    const ended = gate();
+    let late;
+    const fail = (manager) => ((late = ended.then(() => insert(manager, "late"))), undo());
+    await assert.rejects(new Recorder().commit(local, fail), Undo);
+    await new Recorder().commit(local, (manager) => insert(manager, "next"));
+    await runner.manager.transaction((manager) => insert(manager, "plain"));
+    ended.open();
+    await assert.rejects(late, /its local transaction has ended/);
+    assert.deepEqual(await takeOrders(), ["next", "plain"]);
+  });
+
+  test("leaves its transaction although the function has left a savepoint open", async (t) => {
+    const [runner, local] = openRunner(t);
+    const fail = (manager) => insert(manager, "undone").then(() => manager.queryRunner.startTransaction().then(undo));
+    await assert.rejects(new Recorder().commit(local, fail), Undo);
+    await insert(runner.manager, "afterwards");
+    assert.deepEqual(await takeOrders(), ["afterwards"]);
+  });
+});
