@@ -3,6 +3,7 @@ import { encodeRefusal, messageOf, Refusal } from "./errors.js";
 import { IsolationReport } from "./isolation.js";
 import { stringify } from "./json.js";
 import { Lanes } from "./lanes.js";
+import { LockWatcher } from "./lock-watch.js";
 import { type Answer, HttpError } from "./routes.js";
 
 const MAX_ROUNDS = 5;
@@ -19,13 +20,21 @@ const CHECK_PREPARED = `DO $$ BEGIN
   END IF;
 END $$`;
 
-/** True if the role could not update the functions. The server warns of that, but drivers hide its warnings. */
-const IS_OUTDATED = "SELECT (to_regproc('assent_v1.server_start') IS NULL)::text";
+/** Which updates the functions have. The server warns if the role cannot make one, but drivers hide its warnings. */
+const UPDATES = `SELECT json_build_object(
+  'survivesFailover', to_regproc('assent_v1.server_start') IS NOT NULL,
+  'watchesLocks', to_regproc('assent_v1.cancel_overdue') IS NOT NULL)::text`;
+
+interface Updates {
+  survivesFailover: boolean;
+  watchesLocks: boolean;
+}
 
 /** What a function of the schema says to do next. */
 interface Reply extends Partial<Answer> {
   work?: boolean;
   result?: string;
+  watch?: string;
   prepare?: string;
   after: string[];
   cached?: boolean;
@@ -47,12 +56,20 @@ export class Branches<Db> {
   /** The yes votes of prepared branches, whose stored results are invisible until the commit. */
   readonly #votes = new Map<string, string>();
   readonly #isolation: IsolationReport;
+  readonly #lockWatcher: LockWatcher;
+  #enter: "enter" | "enter_watched" = "enter";
   #cachedCharacters = 0;
   #hadTables = false;
 
-  constructor(service: string, database: Database<Db>, report: (message: string, error: unknown) => void) {
+  constructor(
+    service: string,
+    database: Database<Db>,
+    lockTimeoutMs: number | undefined,
+    report: (message: string, error: unknown) => void,
+  ) {
     this.#isolation = new IsolationReport(service);
     this.#lanes = new Lanes(database);
+    this.#lockWatcher = new LockWatcher(this.#lanes, lockTimeoutMs, report);
     this.#report = report;
   }
 
@@ -68,13 +85,9 @@ export class Branches<Db> {
         .query("SELECT assent_v1.setup($1)", [stringify({ ...request, prepared: false })])
         .catch(explain);
       if (request.prepared) await connection.query(CHECK_PREPARED).catch(explain);
-      if (!this.#hadTables && (await connection.query(IS_OUTDATED)) === "true") {
-        process.emitWarning(
-          `${request.service}: the functions in assent_v1 are outdated, so a database failover can lose votes: ` +
-            "have their owner run the output of `assent schema postgres`",
-          "AssentWarning",
-        );
-      }
+      const updates = JSON.parse(await connection.query(UPDATES)) as Updates;
+      this.#enter = updates.watchesLocks ? "enter_watched" : "enter";
+      if (!this.#hadTables) warnIfOutdated(request.service, updates);
       this.#hadTables = true;
       return JSON.parse(found) as Setup;
     });
@@ -104,7 +117,7 @@ export class Branches<Db> {
   }
 
   async #transact(connection: Connection<Db>, request: string, branch: string, work: Work<Db>): Promise<Reply> {
-    const entered = reply(await connection.begin("enter", request));
+    const entered = reply(await connection.begin(this.#enter, request));
     if (!entered.work) {
       await connection.query("COMMIT"); // enter may have stored a refusal or a tombstone
       return entered;
@@ -112,9 +125,11 @@ export class Branches<Db> {
     this.#isolation.check(connection);
     let cached = false;
     try {
-      const results = await connection.lend((db) => work(db, entered.result));
-      cached = results.some((result) => result !== undefined);
-      const sealed = reply(await connection.query("SELECT assent_v1.seal($1)", [cached ? stringify(results) : null]));
+      const sealed = await this.#lockWatcher.during(entered.watch, async () => {
+        const results = await connection.lend((db) => work(db, entered.result));
+        cached = results.some((result) => result !== undefined);
+        return reply(await connection.query("SELECT assent_v1.seal($1)", [cached ? stringify(results) : null]));
+      });
       if (cached && sealed.prepare && sealed.body) this.#remember(branch, sealed.body);
       await connection.query(sealed.prepare ?? "COMMIT");
       return sealed;
@@ -172,6 +187,19 @@ export class Branches<Db> {
     this.#cachedCharacters -= this.#votes.get(branch)?.length ?? 0;
     this.#votes.delete(branch);
   }
+}
+
+function warnIfOutdated(service: string, { survivesFailover, watchesLocks }: Updates): void {
+  const effects: string[] = [];
+  if (!survivesFailover) effects.push("a database failover can lose votes");
+  if (!watchesLocks)
+    effects.push("beside a function with EXCEPTION WHEN OTHERS, lock waits last up to 20 s and longer statements are canceled");
+  if (effects.length === 0) return;
+  process.emitWarning(
+    `${service}: the functions in assent_v1 are outdated, so ${effects.join(", and ")}: ` +
+      "have their owner run the output of `assent schema postgres`",
+    "AssentWarning",
+  );
 }
 
 const reply = (text: string): Reply => JSON.parse(text) as Reply;

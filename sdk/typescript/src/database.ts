@@ -41,7 +41,7 @@ export interface Connection<Db> {
   /** @internal The session's default, if the last `begin` has set a lower level that the user has not chosen. */
   readonly loweredFrom: string | undefined;
   /** Begins a local transaction, and calls a function of the schema in the same round trip. */
-  begin(enter: "enter" | "enter_own", argument: string): Promise<string>;
+  begin(enter: "enter" | "enter_watched" | "enter_own", argument: string): Promise<string>;
   query(sql: string, values?: (string | null)[]): Promise<string>;
   /** Calls `work` with a handle that is valid until it returns. `watch` sees each of its statements. */
   lend<T>(work: (db: Db) => T | PromiseLike<T>, watch?: WatchStatement): Promise<T>;

@@ -82,7 +82,7 @@ export class Participant<Db> {
     const { onError = console.error } = options;
     const report = (message: string, error: unknown): void => onError(`assent: ${name}: ${message}`, error);
     const handlers = new Handlers<Db>();
-    const branches = new Branches(name, database, report);
+    const branches = new Branches(name, database, options.lockTimeoutMs, report);
     const setup = async (): Promise<Setup> => {
       this.#started = true;
       const data = await branches.setup({
