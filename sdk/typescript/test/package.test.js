@@ -19,6 +19,13 @@ const commands = blocks("sh")
   .split("\n")
   .map((line) => line.split(" "));
 
+const TENANTS = `import assert from "node:assert";
+  import { cache, place, pool } from "./tenants.js";
+  cache.set("north/orders", []);
+  await Promise.all([place("north", "cup", 1), place("south", "cup", 2)]);
+  assert.equal(cache.size, 0);
+  await pool.end();`;
+
 test("the guide's example works with the tarball", async (t) => {
   const defer = cleanupsOf(t);
   const cwd = mkdtempSync(join(tmpdir(), "assent-guide-"));
@@ -44,6 +51,7 @@ test("the guide's example works with the tarball", async (t) => {
     ...commands.find(([command]) => command === "npx"),
     "checkout.ts",
     "payments.ts",
+    "tenants.ts",
     "prisma-shop.ts",
     "drizzle.config.ts",
     "prisma.config.ts",
@@ -78,6 +86,14 @@ test("the guide's example works with the tarball", async (t) => {
     await until(async () => (await bank.prepared()).length + (await shop.prepared()).length === 0);
     assert.equal(await bank.value("SELECT balance FROM account"), "45");
     assert.equal(await shop.value("SELECT string_agg(id, ',' ORDER BY id) FROM orders"), "book,lamp,pen");
+
+    for (const tenant of ["north", "south"])
+      await shop.pool.query(`CREATE SCHEMA ${tenant}; CREATE TABLE ${tenant}.orders (LIKE orders)`);
+    await run([process.execPath, "--input-type=module", "--eval", TENANTS], env);
+    assert.equal(
+      await shop.value("SELECT concat((SELECT sum(price) FROM north.orders), (SELECT sum(price) FROM south.orders))"),
+      "12",
+    );
     return env;
   }
 
