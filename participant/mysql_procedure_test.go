@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/assent-tx/assent/internal/test/support/mysqltest"
 	"github.com/assent-tx/assent/internal/test/support/testkit"
@@ -45,7 +46,7 @@ func newProcedureBank(t *testing.T, s *mysqltest.Server, xa bool) *procedureBank
 		return nil, b.debit(ctx, tx, string(amount))
 	}
 	b.Participant = start(t, b.db, withMySQL(xa, withLog(&b.logs), func(c *participant.Config) {
-		c.Service = "hotel"
+		c.Service, c.Limits.CallTimeout = "hotel", time.Minute // finish may wait for other calls to give up
 		c.Actions = map[string]participant.Action{
 			"debit": {Do: do, Undo: func(ctx context.Context, tx *sql.Tx, amount, _ json.RawMessage) error {
 				return b.debit(ctx, tx, "-("+string(amount)+")")
