@@ -44,7 +44,8 @@ func listeningSockets(at netip.AddrPort) (sockets []string) {
 	for _, path := range []string{"/proc/net/tcp", "/proc/net/tcp6"} {
 		table, _ := os.ReadFile(path) // the second is missing without IPv6
 		for line := range strings.Lines(string(table)) {
-			if row := strings.Fields(line); len(row) > inodeColumn && row[stateColumn] == listening && slices.Contains(locals, row[localColumn]) {
+			row := strings.Fields(line)
+			if len(row) > inodeColumn && row[stateColumn] == listening && slices.Contains(locals, row[localColumn]) {
 				sockets = append(sockets, "socket:["+row[inodeColumn]+"]")
 			}
 		}

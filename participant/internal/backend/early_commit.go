@@ -73,13 +73,13 @@ func (b *Backend) afterFailure(ctx context.Context, d EarlyCommitter, tx *sql.Tx
 	no, refused := b.RefusalIn(failure)
 	switch {
 	case err != nil:
-		log.Warn("failed to check whether failed work had committed the local transaction itself; if it had, it counts as done", "error", err)
+		log.Warn("cannot tell whether failed work has committed the local transaction itself, and so counts as done", "error", err)
 	case !refused:
 		log.Error(UncertainOutcome)
 	case d.Correct(ctx, tx, c.WithVerdict(no)) != nil:
 		log.Error(UncertainOutcome, "refused", true)
 	default:
-		log.Warn("the service's work has refused after committing the local transaction itself: what it wrote before that commit is not undone")
+		log.Warn("the service's work has refused after committing the local transaction itself: its committed writes stay")
 	}
 }
 
