@@ -189,8 +189,11 @@ function runPlain({ library, engine }, work, aborts) {
   return library.plain(thenUndo((db) => work(db, steps, () => pay(db, "last")), aborts));
 }
 
+const isDelivered = ({ when, state }) => when !== "after_commit" || state === "done";
+const hasEnded = ({ state, branches = [] }) => state === "aborted" || (state === "committed" && branches.every(isDelivered));
+
 async function settled() {
-  for (const id of transactions) await until(async () => ["committed", "aborted"].includes((await assent.get(id)).state));
+  for (const id of transactions) await until(() => assent.get(id).then(hasEnded));
   transactions.clear();
 }
 

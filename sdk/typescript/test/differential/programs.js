@@ -158,7 +158,7 @@ const savepoints = {
         await app.nest(inner, undo).catch(expectUndo);
       });
       await app.nest(db, undo).catch(expectUndo);
-      await app.pay(db, "after");
+      await app.notify(db, "after");
     },
     expected: { orders: ["a 1"], payments: ["after", "before", "inside", "last"] },
   },
@@ -246,6 +246,12 @@ const hooks = {
     run: (transaction, app) => place(transaction, app).then(() => transaction.afterCommit(throwRangeError)),
     expected: { error: "RangeError", orders: ["a 1"] },
     differences: logsHookError,
+  },
+  "a deferred key fails before that hook": {
+    only: { ...POSTGRES, libraries: ["Sequelize"] },
+    run: (transaction, app) => app.insert(transaction, "a", 9).then(() => transaction.afterCommit(() => app.note("commit"))),
+    expected: { hooks: ["commit, 0 visible"] }, // Sequelize runs the hook even after a failed COMMIT
+    differences: () => ({ hooks: [] }),
   },
   "TypeORM's subscribers recognize the transaction": {
     only: TYPEORM,
