@@ -202,7 +202,7 @@ func (f *fixture) expect(script, want string) {
 
 func (f *fixture) expectNothingHeld() {
 	f.Helper()
-	f.expect("EXISTS assent:reserved assent:prepared", "0")
+	f.expect("EXISTS assent:reserved assent:readers assent:prepared", "0")
 }
 
 // Each restart in the suite kills the server and replaces the agent.

@@ -6,11 +6,16 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/outcome"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/participant"
 )
+
+// expiryGrace is how long a key outlives its reservation if its expiry time has passed. It is the shortest time to
+// live that cannot end within the command that sets it.
+const expiryGrace = 2 * time.Millisecond
 
 // Prepare implements participant.Resource.
 func (d *database) Prepare(ctx context.Context, c *participant.Call) (participant.Vote, error) {
@@ -44,12 +49,14 @@ func (d *database) Prepare(ctx context.Context, c *participant.Call) (participan
 	class, _ := reply[1].(string)
 	reason, _ := reply[2].(string)
 	values, _ := reply[3].([]any)
-	v := participant.Vote{Vote: vote, Reason: reason, Results: b.results(values)}
+	v := participant.Vote{Vote: vote, Reason: reason}
 	switch vote {
 	case "conflict":
 		v.Vote, v.Retryable = "no", true
 	case "no":
 		v.Position = refusedOperation(reason, len(c.Operations))
+	default:
+		v.Results = b.results(values)
 	}
 	d.metrics.voted(v.Vote, class)
 	if v.Vote != "no" && v.Results == nil && class != "" {
@@ -65,16 +72,21 @@ func (d *database) Finish(ctx context.Context, c *participant.Call) (participant
 	}
 	call := d.scriptCall(c)
 	call.Commit = c.Phase == participant.PhaseCommit
-	reply, err := d.run(ctx, finishScript, call).StringSlice()
+	reply, err := d.run(ctx, finishScript, call, expiryGrace.Milliseconds()).StringSlice()
 	switch {
 	case err != nil:
 		return "", err
-	case len(reply) != 2:
+	case len(reply) != 2 && len(reply) != 3:
 		return "", fmt.Errorf("the finish script returned %d values", len(reply))
 	case reply[1] != "":
 		d.metrics.failedCommits.Inc()
 		d.log.Error("a commit is impossible: none of the branch's commands was applied; repair the data manually",
 			"transaction", c.Transaction, "branch", c.Branch, "cause", reply[1])
+	}
+	if len(reply) == 3 {
+		// The response releases the lock keys. A waiting transaction must not reserve the expiring key again, or a busy
+		// key would never expire. Redis expires a key in the millisecond after its time.
+		time.Sleep(expiryGrace + time.Millisecond)
 	}
 	return participant.Outcome(reply[0]), nil
 }

@@ -64,6 +64,14 @@ func TestCommandsReturnResultsAndApplyAtCommit(t *testing.T) {
 			"PEXPIRETIME a; PEXPIRETIME b; PEXPIRETIME c", farFuture + "; -1; " + farFuture,
 		},
 		{
+			"the ttl of an add leaves an existing key alone", "SET a 1 PXAT " + farFuture + "; SET b 1",
+			`{"op":"add","key":"a","by":1,"ttl":60},{"op":"add","key":"b","by":1,"ttl":60}`, `"2" "2"`, "PEXPIRETIME a; PEXPIRETIME b", farFuture + "; -1",
+		},
+		{
+			"an add finds the value that it requires", "SET a 0; HSET h a 0",
+			`{"op":"add","key":"a","by":1,"exists":true},{"op":"add","key":"h","field":"a","by":2,"exists":true}`, `"1" "2"`, "GET a; HGET h a", "1; 2",
+		},
+		{
 			"an expiry beyond Lua's integers is left alone", "SET a 1 PXAT 9223372036854775807",
 			`{"op":"add","key":"a","by":1}`, `"2"`, "PEXPIRETIME a", "9223372036854775807",
 		},
@@ -111,6 +119,9 @@ func TestInvalidCommandsAndFailedChecksVoteNo(t *testing.T) {
 		{`{"op":"set","key":"n","value":"6","expect":null}`, "expectation", "expected no value"},
 		{`{"op":"delete","key":"l","expect":null}`, "expectation", "expected no value"},
 		{`{"op":"delete","key":"h","field":"b","expect":""}`, "expectation", "there is none"},
+		{`{"op":"add","key":"none","by":1,"exists":true}`, "expectation", "there is none"},
+		{`{"op":"add","key":"h","field":"b","by":1,"exists":true}`, "expectation", "there is none"},
+		{`{"op":"add","key":"none","by":2,"max":1,"ttl":60}`, "bound", "above the max of 1"},
 		{`{"op":"add","key":"n","by":-6,"min":0}`, "bound", "below the min of 0"},
 		{`{"op":"add","key":"h","field":"a","by":1,"max":1}`, "bound", "above the max of 1"},
 		{`{"op":"add","key":"top","by":1}`, "bound", "beyond"},
@@ -139,6 +150,9 @@ func TestInvalidCommandsAndFailedChecksVoteNo(t *testing.T) {
 		{`{"op":"set","key":"n","value":"1","ttl":0}`, "payload", "ttl: must be a duration"},
 		{`{"op":"set","key":"n","value":"1","ttl":1e30}`, "payload", "ttl: must be a duration"},
 		{`{"op":"set","key":"h","field":"a","value":"1","ttl":1}`, "payload", "cannot be combined"},
+		{`{"op":"add","key":"h","field":"a","by":1,"ttl":1}`, "payload", "cannot be combined with field"},
+		{`{"op":"add","key":"n","by":1,"exists":true,"ttl":1}`, "payload", "cannot be combined with exists"},
+		{`{"op":"add","key":"n","by":1,"exists":false}`, "payload", "exists: must be true"},
 		{`{"op":"add","key":"n","by":1.5}`, "payload", "by: must be an integer"},
 		{`{"op":"add","key":"n","by":9007199254740992}`, "payload", "by: must be an integer"},
 		{`{"op":"add","key":"n","by":1,"min":null}`, "payload", "min: must be an integer"},
@@ -235,11 +249,13 @@ func TestTTLStartsAtTheCommit(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
 	f.do("SET a old PXAT " + farFuture)
-	c := f.prepare(`{"op":"set","key":"a","value":"1","ttl":"1h"},{"op":"add","key":"a","by":1},{"op":"set","key":"b","value":"1","ttl":3600}`)
+	c := f.prepare(`{"op":"set","key":"a","value":"1","ttl":"1h"},{"op":"add","key":"a","by":1},{"op":"set","key":"b","value":"1","ttl":3600},` +
+		`{"op":"add","key":"new","by":2,"ttl":"1h"},{"op":"add","key":"new","by":3,"ttl":"2h"}`)
 	before := f.direct.Time(t.Context()).Val().UnixMilli()
 	f.commit(c)
 	after := f.direct.Time(t.Context()).Val().UnixMilli()
-	for _, key := range []string{"a", "b"} {
+	f.expect("GET new", "5")
+	for _, key := range []string{"a", "b", "new"} {
 		if start := f.direct.PExpireTime(t.Context(), key).Val().Milliseconds() - 3_600_000; start < before || start > after {
 			t.Errorf("the ttl of %s starts at %d, want %d to %d", key, start, before, after)
 		}

@@ -3,7 +3,7 @@
 // Redis has no prepared transactions, so a branch is a reservation. Each step is one Lua script, which runs
 // atomically and is logged as a whole:
 //
-//	prepare   evaluate the commands without writing; store them; reserve their keys and suspend their expiry
+//	prepare   evaluate the commands without writing; store the writes; reserve the keys, and suspend the expiry of written ones
 //	commit    evaluate them again; apply them; release the keys and restore the expiry
 //	rollback  release the keys and restore the expiry, or leave a tombstone
 //
@@ -16,7 +16,8 @@
 // The agent's own keys begin with its prefix. None of them expires.
 //
 //	PREFIX:meta                       hash: identity, cluster, incarnations and watermarks
-//	PREFIX:reserved                   hash: the branch that has reserved each key
+//	PREFIX:reserved                   hash: the branch that has reserved each key for writing
+//	PREFIX:readers                    sorted set: the branches that have reserved each key for reading
 //	PREFIX:branch:TRANSACTION/BRANCH  hash: the branch's record, with the states of an SQL outcome row
 //	PREFIX:prepared                   sorted set: the prepared branches, by id
 //	PREFIX:ended:SHARDS:SHARD:SERVICE sorted set: the ended branches, by id, until the watermark passes them

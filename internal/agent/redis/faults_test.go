@@ -303,12 +303,12 @@ func TestMissingKeyPermissionVotesNoOrDelaysCommit(t *testing.T) {
 		`{"op":"get","key":"secret"}`:            "may not read",
 		`{"op":"set","key":"price","value":"1"}`: "may not run SET",
 		`{"op":"push","key":"to","value":"1"}`:   "may not run RPUSH",
-		`{"op":"get","key":"price"}`:             "may not run PERSIST",
 	} {
 		if v := f.vote(newBranch(commands(`{"op":"add","key":"from","by":1},`+command)), "no"); !strings.Contains(v.Reason, reason) {
 			t.Errorf("%s: unexpected reason %s", command, v.Reason)
 		}
 	}
+	f.rollback(f.prepare(`{"op":"add","key":"from","by":1},{"op":"get","key":"price"}`)) // a read needs no right to write
 	// A permission that is revoked after the vote delays the commit, and nothing is applied in
 	// the meantime.
 	c := f.prepare(transfer)

@@ -41,6 +41,7 @@ type command struct {
 	Value  *string  `json:"value,omitempty"`
 	Expect *string  `json:"expect,omitempty"`
 	Absent bool     `json:"absent,omitempty"` // expect no value
+	Exists bool     `json:"exists,omitempty"` // expect any value
 	TTL    string   `json:"ttl,omitempty"`    // in milliseconds
 	By     string   `json:"by,omitempty"`
 	Min    string   `json:"min,omitempty"`
@@ -53,7 +54,7 @@ var parameters = map[string]struct{ required, optional []string }{
 	"get":    {nil, []string{"field", "expect"}},
 	"set":    {[]string{"value"}, []string{"field", "expect", "ttl"}},
 	"delete": {nil, []string{"field", "expect"}},
-	"add":    {[]string{"by"}, []string{"field", "expect", "min", "max"}},
+	"add":    {[]string{"by"}, []string{"field", "expect", "exists", "min", "max", "ttl"}},
 	"push":   {[]string{"value"}, nil},
 	"append": {[]string{"fields"}, nil},
 }
@@ -155,6 +156,8 @@ func (c *command) decode(members map[string]jsontext.Value, prefix string) error
 		return fmt.Errorf("field: use at most %d bytes", maxNameBytes)
 	case c.Field != nil && c.TTL != "":
 		return errors.New("ttl cannot be combined with field")
+	case c.Exists && c.TTL != "":
+		return errors.New("ttl cannot be combined with exists: it applies only if the add creates the key")
 	}
 	return nil
 }
@@ -172,6 +175,11 @@ func (c *command) set(name string, value jsontext.Value) (err error) {
 		c.Absent = value.Kind() == 'n'
 		if !c.Absent {
 			c.Expect, err = textPointer(value)
+		}
+	case "exists":
+		c.Exists = value.Kind() == 't'
+		if !c.Exists {
+			err = errors.New(`must be true or omitted; to require that there is no value, use "expect": null`)
 		}
 	case "by":
 		c.By, err = integer(value)
@@ -250,9 +258,29 @@ func streamFields(value jsontext.Value) ([]string, error) {
 	return fields, nil
 }
 
+// withSetValues inserts the value of each set, which a record omits. The records of older agents are complete.
+func (b *branch) withSetValues(stored []any) []any {
+	if len(stored) == len(b.commands) {
+		return stored
+	}
+	values := make([]any, 0, len(b.commands))
+	for _, c := range b.commands {
+		switch {
+		case c.Op == "set":
+			values = append(values, *c.Value)
+		case len(stored) == 0: // the values were too large to store
+			return nil
+		default:
+			values, stored = append(values, stored[0]), stored[1:]
+		}
+	}
+	return values
+}
+
 // results groups the commands' values by operation. It returns nil if there are none, or if they are too large
 // for a response.
-func (b *branch) results(values []any) []json.RawMessage {
+func (b *branch) results(stored []any) []json.RawMessage {
+	values := b.withSetValues(stored)
 	if len(values) != len(b.commands) {
 		return nil
 	}

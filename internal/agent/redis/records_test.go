@@ -225,3 +225,33 @@ func TestRebindMovesTheDatabaseToANewCoordinator(t *testing.T) {
 	c.Cluster = next
 	f.vote(c, "yes")
 }
+
+func TestEndedRecordsKeepNoValueOfASet(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	const want = `[{"commands":[{"value":"a document"},{"value":"1"}]} {"commands":[{"value":"a document"}]}]`
+	for _, onePhase := range []bool{false, true} {
+		f.do("DEL n")
+		const set = `{"op":"set","key":"cart","value":"a document"}`
+		c := newBranch(commands(set+","+addTo("n")), commands(set))
+		c.OnePhase = onePhase
+		f.vote(c, "yes")
+		f.commit(c)
+		record := "assent:branch:" + branchID(c.Transaction, c.Branch)
+		if got := f.do("HGETALL " + record); !strings.Contains(got, "committed") || strings.Contains(got, "a document") {
+			t.Errorf("the record is %q", got)
+		}
+		if got := fmt.Sprintf("%s", f.vote(c, "yes").Results); got != want {
+			t.Errorf("the repeated vote has the results %s, want %s", got, want)
+		}
+		// Older agents store every value.
+		testkit.NoError(t, f.direct.Eval(t.Context(),
+			`return redis.call('HSET', KEYS[1], 'results', cmsgpack.pack({'a document', '1', 'a document'}))`, []string{record}).Err())
+		if got := fmt.Sprintf("%s", f.vote(c, "yes").Results); got != want {
+			t.Errorf("an older agent's record gives the results %s, want %s", got, want)
+		}
+	}
+	if v := f.vote(newBranch(commands(`{"op":"set","key":"cart","value":"","expect":null}`)), "no"); v.Results != nil {
+		t.Errorf("a no has the results %s", v.Results)
+	}
+}

@@ -24,6 +24,8 @@ var (
 	evaluateLua string
 	//go:embed lua/record.lua
 	recordLua string
+	//go:embed lua/readers.lua
+	readersLua string
 	//go:embed lua/prepare.lua
 	prepareLua string
 	//go:embed lua/finish.lua
@@ -39,8 +41,8 @@ const (
 )
 
 var (
-	prepareScript = goredis.NewScript(needsMemory + commonLua + evaluateLua + recordLua + prepareLua)
-	finishScript  = goredis.NewScript(evenWhenFull + commonLua + evaluateLua + recordLua + finishLua)
+	prepareScript = goredis.NewScript(needsMemory + commonLua + evaluateLua + recordLua + readersLua + prepareLua)
+	finishScript  = goredis.NewScript(evenWhenFull + commonLua + evaluateLua + recordLua + readersLua + finishLua)
 
 	statusScript = smallScript(`return run('HMGET', recordKey(call.id), 'state', 'one_phase')`)
 

@@ -5,7 +5,8 @@ local maxReadBytes = 4 * 1024 * 1024
 
 -- A plan has:
 --   writes   the commands to send, in order
---   results  for each command, the value after it, or false
+--   stored   the commands that a prepared branch keeps for its commit
+--   results  for each command except set, the value after it, or false
 --   keys     the state of each key after the commands so far, in order of first use and by name
 --   fields   the hash fields that are used and were stored before the first command
 --
@@ -13,6 +14,7 @@ local maxReadBytes = 4 * 1024 * 1024
 --   present   it exists
 --   value     its value, if that has been read or written
 --   replaced  it has been set or deleted, which discards its expiry
+--   written   a command writes to it (only for a key)
 
 local function keyOf(plan, name)
   local key = plan.byName[name]
@@ -78,7 +80,8 @@ local function streamIsFull(name)
   end
 end
 
--- Each operation returns its write, if any. To refuse, it returns nil, a class and a reason.
+-- Each operation returns its write, if any. To refuse, it returns nil, a class and a reason. It sets c.stored if the
+-- commit must run another command in its place.
 local operations = {}
 
 function operations.get() end
@@ -107,6 +110,12 @@ function operations.add(c, key, slot)
   end
   if c.min and after < tonumber(c.min) then return nil, 'bound', 'the sum would be below the min of ' .. c.min end
   if c.max and after > tonumber(c.max) then return nil, 'bound', 'the sum would be above the max of ' .. c.max end
+  if c.ttl and not slot.present then
+    -- An older agent may commit the branch, and would ignore the ttl of an add. With absent, the set cannot overwrite
+    -- a value that another client has written since.
+    c.stored = {at = c.at, op = 'set', key = c.key, value = decimal(after), ttl = c.ttl, absent = true}
+    return operations.set(c.stored, key, slot)
+  end
   store(key, slot, decimal(after))
   return c.field and {'HINCRBY', c.key, c.field, c.by} or {'INCRBY', c.key, c.by}
 end
@@ -136,6 +145,7 @@ local function step(plan, c)
   end
   local slot = slotOf(plan, key, c.field)
   if c.absent and slot.present then return 'expectation', 'expected no value, but there is one' end
+  if c.exists and not slot.present then return 'expectation', 'expected a value, but there is none' end
   if (c.expect or c.op == 'get' or c.op == 'add') and not load(plan, slot, c) then
     return 'limit', 'the branch reads more than ' .. maxReadBytes .. ' bytes'
   end
@@ -147,14 +157,19 @@ local function step(plan, c)
   if write and not redis.acl_check_cmd(unpack(write)) then
     return 'permission', "the agent's user may not run " .. write[1] .. ' on the key'
   end
-  plan.writes[#plan.writes + 1] = write
-  table.insert(plan.results, slot.value or false)
+  if write then
+    key.written = true
+    table.insert(plan.writes, write)
+    table.insert(plan.stored, c.stored or c)
+  end
+  -- Results stay in the record after the branch has ended, and the agent already knows the value of a set.
+  if c.op ~= 'set' then table.insert(plan.results, slot.value or false) end
 end
 
 -- evaluate returns the plan for commands, or nil, a class and a reason. A commit skips the reads: they took effect in
--- the prepare, so a later write by another client does not invalidate those reads.
+-- the prepare, so a later write by another client does not invalidate those reads. Only older agents store reads.
 local function evaluate(commands, skipReads)
-  local plan = {writes = {}, results = {}, keys = {}, byName = {}, fields = {}, readBytes = 0}
+  local plan = {writes = {}, stored = {}, results = {}, keys = {}, byName = {}, fields = {}, readBytes = 0}
   for _, c in ipairs(commands) do
     if not (skipReads and c.op == 'get') then
       local class, reason = step(plan, c)

@@ -1,16 +1,30 @@
 -- Commits or rolls back a branch, or returns its outcome if it has ended. Returns {outcome, reason}. A non-empty reason
--- means that this call found the commit impossible.
+-- means that this call found the commit impossible. A third element means that a key or field is about to expire.
+-- ARGV[2] is the grace period of such a key or field, in milliseconds.
+
+local expiring
+
+-- expire sets an expiry with PEXPIRE or HPEXPIRE, or with the command's variant for an absolute time. For a time in the
+-- past, Redis would announce the event "del" and not "expired". So such a key or field gets the grace period.
+local function expire(command, name, at, ...)
+  if tonumber(at) < nowMs() + ARGV[2] and redis.acl_check_cmd(command, name, ARGV[2], 'NX', ...) then
+    write(command, name, ARGV[2], 'NX', ...)
+    expiring = 'expiring'
+  else
+    write(command .. 'AT', name, at, 'NX', ...)
+  end
+end
 
 -- restoreExpiry restores each suspended expiry, unless the plan has replaced its key or field. NX keeps an
--- expiry that another client has set since. A time in the past deletes the key or field.
+-- expiry that another client has set since.
 local function restoreExpiry(record, plan)
   for _, e in ipairs(cmsgpack.unpack(record.expiries)) do
     local at, name, field = e[1], e[2], e[3]
     local key = plan and plan.byName[name] or {type = run('TYPE', name).ok, fields = {}}
     if not key.replaced and not field then
-      write('PEXPIREAT', name, at, 'NX')
+      expire('PEXPIRE', name, at)
     elseif not key.replaced and key.type == 'hash' and not (key.fields[field] or {}).replaced then
-      write('HPEXPIREAT', name, at, 'NX', 'FIELDS', '1', field)
+      expire('HPEXPIRE', name, at, 'FIELDS', '1', field)
     end
   end
 end
@@ -24,12 +38,13 @@ local function finishPrepared(record)
   for _, w in ipairs(plan and plan.writes or {}) do table.insert(writes, w) end
   restoreExpiry(record, plan)
   for _, c in ipairs(commands) do write('HDEL', reservedKey, c.key) end
+  for _, entry in ipairs(record.reads and cmsgpack.unpack(record.reads) or {}) do write('ZREM', readersKey, entry) end
   local outcome = plan and 'committed' or 'rolled_back'
   update('state', outcome)
-  write('HDEL', recordKey(call.id), 'commands', 'expiries')
+  write('HDEL', recordKey(call.id), 'commands', 'expiries', 'reads')
   write('ZREM', preparedKey, call.id)
   write('ZADD', endedKey(record.scope), '0', call.id)
-  return flush({outcome, reason and 'another client changed a reserved key: ' .. reason or ''})
+  return flush({outcome, reason and 'another client changed a reserved key: ' .. reason or '', expiring})
 end
 
 -- releaseEvicted frees the keys of a branch that is listed as prepared, although it has no prepared record.
@@ -40,6 +55,9 @@ local function releaseEvicted()
   local reserved = run('HGETALL', reservedKey)
   for i = 1, #reserved, 2 do
     if reserved[i + 1] == call.id then write('HDEL', reservedKey, reserved[i]) end
+  end
+  for _, entry in ipairs(run('ZRANGE', readersKey, 0, -1)) do
+    if readerIn(entry) == call.id then write('ZREM', readersKey, entry) end
   end
   write('ZREM', preparedKey, call.id)
   return true

@@ -29,25 +29,37 @@ local function bounded(results)
   return bytes <= maxResultBytes and results or {}
 end
 
--- suspendExpiry keeps the plan's keys and fields from expiring or being evicted before the commit. It returns {time,
--- key} or {time, key, field} for each suspended expiry, the fields first. It returns nil if the user may not read a
--- field's expiry.
+-- persistField removes a field's expiry, if possible by writing its value again. After HPERSIST, the field could still
+-- expire in a restart: Redis drops the expired fields of its base file before it replays the later commands.
+local function persistField(name, field)
+  if redis.acl_check_cmd('HGET', name, field) and redis.acl_check_cmd('HSET', name, field, '') then
+    write('HSET', name, field, run('HGET', name, field))
+  else
+    write('HPERSIST', name, 'FIELDS', '1', field)
+  end
+end
+
+-- suspendExpiry keeps the keys that the plan writes, and the fields that it uses in them, from expiring or being
+-- evicted before the commit. It returns {time, key} or {time, key, field} for each suspended expiry, the fields first.
+-- It returns nil if the user may not read a field's expiry.
 local function suspendExpiry(plan)
   local expiries = {}
   -- acl_check_cmd raises an error for an unknown command, so the pcall tests whether fields can expire on this server.
   -- They can since Redis 7.4 and Valkey 9.
   if #plan.fields > 0 and pcall(redis.acl_check_cmd, 'HPEXPIRETIME', metaKey, 'FIELDS', '1', 'identity') then
     for _, f in ipairs(plan.fields) do
-      if not redis.acl_check_cmd('HPEXPIRETIME', f[1], 'FIELDS', '1', f[2]) then return nil end
-      local at = run('HPEXPIRETIME', f[1], 'FIELDS', '1', f[2])[1]
-      if at >= 0 and at <= maxInteger then
-        table.insert(expiries, {decimal(at), f[1], f[2]})
-        write('HPERSIST', f[1], 'FIELDS', '1', f[2])
+      if plan.byName[f[1]].written then
+        if not redis.acl_check_cmd('HPEXPIRETIME', f[1], 'FIELDS', '1', f[2]) then return nil end
+        local at = run('HPEXPIRETIME', f[1], 'FIELDS', '1', f[2])[1]
+        if at >= 0 and at <= maxInteger then
+          table.insert(expiries, {decimal(at), f[1], f[2]})
+          persistField(f[1], f[2])
+        end
       end
     end
   end
   for _, key in ipairs(plan.keys) do
-    local at = run('PEXPIRETIME', key.name)
+    local at = key.written and run('PEXPIRETIME', key.name) or -1
     if at >= 0 and at <= maxInteger then -- a later time cannot be restored exactly, and never comes
       table.insert(expiries, {decimal(at), key.name})
       write('PERSIST', key.name)
@@ -71,8 +83,13 @@ for _, c in ipairs(commands) do
   -- Even a read of a reserved key is refused: the holder's transaction may have committed, so the stored value may be
   -- out of date. A holder that has lost its record to an eviction can never commit, so its reservation is void.
   local holder = run('HGET', reservedKey, c.key)
-  if holder and run('HGET', recordKey(holder), 'state') == 'prepared' then
+  if holder and isPrepared(holder) then
     return refuse('reserved', c.at .. ': the key is reserved by transaction ' .. holder:sub(1, 36) .. ': declare a lock key to wait for it instead')
+  end
+  local reader = c.op ~= 'get' and findReader(c.key)
+  if reader then
+    return refuse('reserved', c.at .. ': the key is reserved for reading by transaction ' .. reader:sub(1, 36) ..
+      ': declare a lock key in both transactions, exclusive in this one, to wait for it instead')
   end
 end
 local plan, class, reason = evaluate(commands, false)
@@ -103,7 +120,17 @@ for _, w in ipairs(writes) do
     return refuse('permission', "a key has an expiry, and the agent's user may not run " .. w[1] .. ' on it')
   end
 end
-for _, key in ipairs(plan.keys) do write('HSET', reservedKey, key.name, call.id) end
-createWithResults('prepared', 'cluster', call.cluster, 'since', decimal(nowMs()), 'commands', ARGV[2], 'expiries', cmsgpack.pack(expiries))
+local reads = {}
+for _, key in ipairs(plan.keys) do
+  if key.written then
+    write('HSET', reservedKey, key.name, call.id)
+  else
+    table.insert(reads, readerEntry(key.name))
+    write('ZADD', readersKey, '0', reads[#reads])
+  end
+end
+createWithResults('prepared', 'cluster', call.cluster, 'since', decimal(nowMs()),
+  'commands', cjson.encode(plan.stored), 'expiries', cmsgpack.pack(expiries))
+if #reads > 0 then update('reads', cmsgpack.pack(reads)) end
 if call.decided_by then update('decided_by', call.decided_by) end
 return flush({'yes', 'yes', '', results})
