@@ -68,9 +68,10 @@ func (s *Settings) open(ctx context.Context, env *agent.Environment) (*broker, e
 		return nil, t.Redact(err)
 	}
 	b := &broker{target: t, suspects: newSuspects(), received: received{watermarks: make(map[source]string)}, shared: &shared{
-		options: options, topics: newTopics(client, marker, s.AllowJSONNull, log), metrics: newMetrics(),
+		options: options, topics: newTopics(client, marker, log), metrics: newMetrics(),
 		log: log, fencedWarning: rate.Sometimes{Interval: time.Minute}, markersWarning: rate.Sometimes{Interval: time.Hour},
 	}}
+	b.topics.allowJSONNull, b.topics.partitioner = s.AllowJSONNull, partitioners[s.Partitioner]
 	if err := b.start(ctx, cmp.Or(s.forgetInterval, forgetInterval)); err != nil {
 		client.Close()
 		return nil, t.Redact(explain(err, t))

@@ -14,7 +14,7 @@ func (b *broker) CheckRestart(ctx context.Context) error {
 		return b.target.Redact(err)
 	}
 	defer client.Close()
-	fresh := newTopics(client, b.topics.marker, b.topics.allowJSONNull, slog.New(slog.DiscardHandler))
+	fresh := newTopics(client, b.topics.marker, slog.New(slog.DiscardHandler))
 	err = fresh.checkMarkerTopic(fresh.lookup(ctx, fresh.marker))
 	for lane := int32(0); err == nil && lane < laneCount; lane++ {
 		err = findCoordinator(ctx, client, fresh.transactionalID(lane))

@@ -47,6 +47,7 @@ type Settings struct {
 
 	MarkerTopic   string `placeholder:"NAME" help:"Compacted topic in which the agent records what it has published; also the prefix of its transactional ids (default: assent-SERVICE)."`
 	AllowJSONNull bool   `name:"allow-json-null" help:"Store the JSON value null as text in compacted topics too, instead of refusing it as a mistaken tombstone."`
+	Partitioner   string `placeholder:"CLIENT" help:"Map keys to the same partitions as this client does by default: java, librdkafka or sarama. Changing it moves keys (default: java)."`
 
 	// Set by tests.
 	clientOptions  []kgo.Opt
@@ -59,6 +60,9 @@ func (s *Settings) Validate() error {
 		if err := checkTopicName(s.MarkerTopic); err != nil {
 			return fmt.Errorf("--marker-topic: %w", err)
 		}
+	}
+	if partitioners[s.Partitioner] == nil {
+		return fmt.Errorf("--partitioner is %.64q: use java, librdkafka or sarama", s.Partitioner)
 	}
 	_, err := s.parse(nil)
 	return err

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -104,22 +103,18 @@ func (t *topic) weaknesses() (found []string) {
 	return found
 }
 
-// keyPartitioners are reused, because each new one seeds a random generator. They do not depend on the topic.
-var keyPartitioners = sync.Pool{New: func() any { return kgo.StickyKeyPartitioner(nil).ForTopic("") }}
-
-// partition chooses a record's partition. A record with a key gets the partition that Kafka's Java client
-// would choose. For a record without a key, orderHash serves as the key, because Kafka keeps the order only
-// within a partition. If orderHash is empty too, spread selects an available partition, so that such
-// records of one operation stay together and in order.
-func (t *topic) partition(r *kgo.Record, orderHash string, spread uint32) (partition int, available bool) {
+// partition chooses a record's partition. A record with a key gets the partition that byKey chooses. For a record
+// without a key, orderHash serves as the key, because Kafka keeps the order only within a partition. No other producer
+// has order keys, so their partitions do not depend on byKey. If orderHash is empty too, spread selects an available
+// partition, so that such records of one operation stay together and in order.
+func (t *topic) partition(r *kgo.Record, byKey partitioner, orderHash string, spread uint32) (partition int, available bool) {
 	n := len(t.partitions)
-	if r.Key == nil && orderHash != "" {
-		r = &kgo.Record{Key: []byte(orderHash)} // the published record must not get a key
-	}
-	if r.Key != nil {
-		partitioner := keyPartitioners.Get().(kgo.TopicPartitioner)
-		defer keyPartitioners.Put(partitioner)
-		partition = partitioner.Partition(r, n)
+	switch {
+	case r.Key != nil:
+		partition = byKey(r.Key, n)
+		return partition, t.partitions[partition]
+	case orderHash != "":
+		partition = javaPartition([]byte(orderHash), n)
 		return partition, t.partitions[partition]
 	}
 	for i := range n {
@@ -142,11 +137,12 @@ type topics struct {
 	lookups  singleflight.Group
 
 	allowJSONNull bool
+	partitioner   partitioner
 }
 
-func newTopics(client *kgo.Client, marker string, allowJSONNull bool, log *slog.Logger) *topics {
+func newTopics(client *kgo.Client, marker string, log *slog.Logger) *topics {
 	cache, _ := lru.New[string, *topic](topicCacheSize) // fails only for a size below 1
-	return &topics{client: client, log: log, marker: marker, cache: cache, allowJSONNull: allowJSONNull}
+	return &topics{client: client, log: log, marker: marker, cache: cache}
 }
 
 // route converts an operation to records with partitions. Cached metadata is used only to accept an operation. If the
@@ -201,7 +197,7 @@ func (ts *topics) routeWith(ctx context.Context, op *operation, get func(context
 		if err := t.checkTimestamp(r.Timestamp, op.Call.Phase == participant.PhaseDo); err != nil {
 			return nil, publish.Refuse(publish.InvalidPayload, "messages[%d]: topic %q would not store the timestamp: %v", i, r.Topic, err)
 		}
-		partition, available := t.partition(r, op.Call.OrderHash, spread)
+		partition, available := t.partition(r, ts.partitioner, op.Call.OrderHash, spread)
 		if p := m.To.Partition; p != nil {
 			partition, available = *p, t.partitions[*p]
 		}

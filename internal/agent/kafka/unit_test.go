@@ -62,24 +62,41 @@ func TestSettingsAreParsedAndValidated(t *testing.T) {
 	}
 }
 
-func TestPartitionForKeyMatchesTheJavaClient(t *testing.T) {
+func TestPartitionersMatchTheirClients(t *testing.T) {
+	const id = "0197b0a0-0000-7000-8000-000000000001"
 	// These are the results of BuiltInPartitioner.partitionForKey in Kafka's Java client.
+	java := map[string]int{"": 681, "1": 159, "17": 268, "abc": 107, "order/17": 665, "Grüße": 359, id: 434}
 	wide := &topic{partitions: slices.Repeat([]bool{true}, 1000)}
-	for key, want := range map[string]int{"": 681, "1": 159, "17": 268, "abc": 107, "order/17": 665, "Grüße": 359, "0197b0a0-0000-7000-8000-000000000001": 434} {
-		if got, _ := wide.partition(&kgo.Record{Key: []byte(key)}, "", 0); got != want {
-			t.Errorf("key %q: got partition %d, want %d", key, got, want)
+	for name, partitions := range map[string]map[string]int{
+		"": java, "java": java,
+		// The results of rd_kafka_msg_partitioner_consistent_random, and for the empty key of its variant that is never random.
+		"librdkafka": {"": 0, "1": 583, "17": 282, "abc": 578, "order/17": 66, "Grüße": 97, id: 644},
+		// The results of the partitioner in sarama.NewConfig. The last key's hash is the smallest int32.
+		"sarama": {"": 35, "1": 444, "17": 993, "abc": 331, "order/17": 580, "Grüße": 112, id: 275, "1468509572224": 648},
+	} {
+		for key, want := range partitions {
+			if got, _ := wide.partition(&kgo.Record{Key: []byte(key)}, partitioners[name], "", 0); got != want {
+				t.Errorf("partitioner %q, key %q: got partition %d, want %d", name, key, got, want)
+			}
+		}
+		if got, _ := wide.partition(&kgo.Record{}, partitioners[name], "17", 0); got != java["17"] {
+			t.Errorf("partitioner %q moves an order key to partition %d", name, got)
 		}
 	}
+	wantError(t, (&Settings{Connection: agent.Connection{DSN: "k1:9092"}, Partitioner: "crc32"}).Validate(), "use java, librdkafka or sarama")
+}
+
+func TestOnlyRecordsWithoutKeysAvoidOfflinePartitions(t *testing.T) {
 	degraded := &topic{partitions: []bool{false, true, false, true, false, false, false}}
-	if got, available := degraded.partition(&kgo.Record{Key: []byte("17")}, "1", 0); got != 4 || available {
+	if got, available := degraded.partition(&kgo.Record{Key: []byte("17")}, javaPartition, "1", 0); got != 4 || available {
 		t.Errorf("a key left its offline partition: %d, %t", got, available)
 	}
-	if got, available := degraded.partition(&kgo.Record{}, "17", 0); got != 4 || available {
+	if got, available := degraded.partition(&kgo.Record{}, javaPartition, "17", 0); got != 4 || available {
 		t.Errorf("an order key left its offline partition: %d, %t", got, available)
 	}
 	used := map[int]bool{}
 	for spread := range uint32(20) {
-		got, available := degraded.partition(&kgo.Record{}, "", spread)
+		got, available := degraded.partition(&kgo.Record{}, javaPartition, "", spread)
 		used[got] = available
 	}
 	if len(used) != 2 || !used[1] || !used[3] {
