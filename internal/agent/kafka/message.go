@@ -45,6 +45,14 @@ func (d destination) Check() error {
 	return checkTopicName(d.Topic)
 }
 
+// CheckHeader implements publish.Destination. Kafka allows any name and any bytes, but has no types.
+func (destination) CheckHeader(h publish.Header) error {
+	if h.Kind == publish.JSONHeader {
+		return errors.New("is not a string: Kafka's headers are bytes, so send the text that consumers expect, or use headers_base64")
+	}
+	return nil
+}
+
 // Valueless implements the optional method of publish.Destination.
 func (d destination) Valueless() bool { return d.Tombstone }
 

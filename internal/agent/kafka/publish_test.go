@@ -112,6 +112,35 @@ func TestRecordsCarryKeyValueAndHeaders(t *testing.T) {
 	}
 }
 
+func TestHeadersMayHaveAnyNameAndBytes(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	f.deliverAll(f.open(), newCall(newID(time.Now(), 0), `{"topic":"`+f.topic+`","value_text":"a \"text\"",
+		"headers":{"app:größe x":"a\nb","Nats-Msg-Id":"17"},"headers_base64":{"__value_schema_id":"Af8A"}}`))
+	records := f.read(f.topic)
+	if len(records) != 1 || string(records[0].Value) != `a "text"` {
+		t.Fatalf("records = %+v, want one with the text", records)
+	}
+	for name, want := range map[string]string{"app:größe x": "a\nb", "Nats-Msg-Id": "17", "__value_schema_id": "\x01\xff\x00"} {
+		if got := kafkatest.Header(records[0], name); got != want {
+			t.Errorf("header %q is %q, want %q", name, got, want)
+		}
+	}
+}
+
+func TestPartitionerSettingChoosesThePartition(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	topic := f.createTopic("ten", 10, nil)
+	a, err := f.tryOpen(&Settings{Partitioner: "librdkafka"})
+	testkit.NoError(f, err)
+	f.deliverAll(a, newCall(newID(time.Now(), 0), message(topic, "abc")))
+	// The CRC-32 of the key is 891568578. Java's partition would be 7.
+	if records := f.read(topic); len(records) != 1 || records[0].Partition != 8 {
+		t.Errorf("records = %+v, want one in partition 8", records)
+	}
+}
+
 func TestExplicitPartitionAndTimestampAreUsed(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
@@ -203,6 +232,8 @@ func TestValidationRefusesUnpublishableMessages(t *testing.T) {
 		{`{"topic":"` + small + `","key":"k","timestamp":"2020-01-01T00:00:00Z","value":1}`, "message.timestamp.before.max.ms"},
 		{`{"topic":"` + small + `","key":"k","timestamp":"2200-01-01T00:00:00Z","value":1}`, "message.timestamp.after.max.ms"},
 		{`{"topic":"` + stamped + `","timestamp":"2020-01-01T00:00:00Z","value":1}`, "LogAppendTime"},
+		{`{"topic":"t","value":1,"headers":{"version":2}}`, "use headers_base64"},
+		{`{"topic":"t","value":1,"headers":{"version":null}}`, "is not a string"},
 		{`{"topic":"t","value":1,"headers":{"Assent-Message-Id":"x"}}`, "is reserved"},
 	} {
 		err := validate(message(f.topic, "k"), c.message)

@@ -13,7 +13,6 @@ import (
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
-	"golang.org/x/net/http/httpguts"
 
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/publish"
@@ -189,33 +188,6 @@ func (b *broker) refusalOfStream(ctx context.Context, m *nats.Msg) error {
 
 // Close implements publish.Broker.
 func (b *broker) Close() { b.client.close() }
-
-// encode returns a message as it is sent. It refuses headers that would not reach a consumer unchanged.
-func encode(m *message) (*nats.Msg, error) {
-	header := make(nats.Header, len(m.Headers)+1)
-	for _, h := range m.Headers {
-		switch {
-		case !httpguts.ValidHeaderFieldName(h.Name):
-			return nil, publish.Refuse(publish.InvalidPayload, "header %q: NATS allows only the characters of an HTTP header's name", h.Name)
-		case strings.Trim(h.Value, " \t") != h.Value:
-			return nil, publish.Refuse(publish.InvalidPayload, "header %q: NATS would remove the whitespace around its value", h.Name)
-		case strings.Contains(h.Name+" "+h.Value, jetstream.MsgIDHeader):
-			// When older servers look for that header, they stop at the first occurrence of its name, even inside
-			// another header.
-			return nil, publish.Refuse(publish.InvalidPayload,
-				"header %q contains the text %s, which keeps some servers from detecting duplicates: remove it", h.Name, jetstream.MsgIDHeader)
-		case h.Name == "Status" && len(m.Value) == 0:
-			return nil, publish.Refuse(publish.InvalidPayload,
-				`header "Status" is reserved in an empty message, which consumers would take for a status of the server`)
-		}
-		header.Set(h.Name, h.Value)
-	}
-	header.Set(jetstream.MsgIDHeader, m.ID)
-	return &nats.Msg{Subject: m.To.Subject, Header: header, Data: m.Value}, nil
-}
-
-// size returns the bytes that count against the limits of server and stream: the headers and the value.
-func size(m *nats.Msg) int { return m.Size() - len(m.Subject) }
 
 // Ping implements publish.Broker.
 func (b *broker) Ping(context.Context) error { return b.client.outage() }

@@ -5,34 +5,19 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
-	"unicode"
 
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
-	"github.com/assent-tx/assent/internal/protocol/trace"
 	"github.com/assent-tx/assent/participant"
-)
-
-// The headers that the agent adds to every message.
-const (
-	// HeaderMessageID is TRANSACTION/BRANCH/INDEX. It is the same in every copy of a message.
-	HeaderMessageID = "Assent-Message-Id"
-	// HeaderToken orders the operations that have the same order key: a later operation has a greater
-	// value, compared as text.
-	HeaderToken = "Assent-Token"
 )
 
 // Limits of one operation.
 const (
-	maxMessages        = 64
-	maxPayloadBytes    = 8 << 20
-	maxHeaders         = 64       // per message
-	maxHeaderBytes     = 32 << 10 // names and values of one message
-	maxHeaderNameBytes = 255
+	maxMessages     = 64
+	maxPayloadBytes = 8 << 20
 )
 
 // tokenPlaceholder is as long as a fencing token. A validation may precede the locks and lack a token, but
@@ -46,6 +31,9 @@ const tokenPlaceholder = "00000000-0000000000000000-0000000000000000"
 type Destination interface {
 	// Check rejects fields that no configuration of the broker would accept.
 	Check() error
+	// CheckHeader rejects a header that the broker cannot carry unchanged. The error continues a sentence
+	// whose subject is the header, as in "is not a string".
+	CheckHeader(h Header) error
 }
 
 // Operation is a valid call of the action.
@@ -59,19 +47,18 @@ type Message[D Destination] struct {
 	To      D
 	ID      string // the value of HeaderMessageID
 	Value   []byte
-	JSON    bool     // Value is JSON text: it came from "value", not from "value_base64"
+	JSON    bool     // Value is JSON text: it came from "value"
 	Headers []Header // the user's, sorted by name, followed by the agent's
 }
 
-// Header is a header that every supported broker can carry: its name is printable ASCII without spaces and
-// colons, and its value has no control characters but tabs.
-type Header struct{ Name, Value string }
-
 type wireMessage[D Destination] struct {
-	To          D                  `json:",embed"`
-	Value       jsontext.Value     `json:"value"`
-	ValueBase64 *string            `json:"value_base64"`
-	Headers     map[string]*string `json:"headers"`
+	To          D              `json:",embed"`
+	Value       jsontext.Value `json:"value"`
+	ValueText   *string        `json:"value_text"`
+	ValueBase64 *string        `json:"value_base64"`
+
+	Headers       map[string]jsontext.Value `json:"headers"`
+	HeadersBase64 map[string]*string        `json:"headers_base64"`
 }
 
 // wireMessages stops decoding at the limit, so that a long list of empty messages cannot exhaust memory.
@@ -132,28 +119,12 @@ func Decode[D Destination](c *participant.Call) (*Operation[D], error) {
 			m.Headers = append(m.Headers, traced...)
 		}
 		m.ID = fmt.Sprintf("%s/%d/%d", c.Transaction, c.Branch, i)
-		m.Headers = append(m.Headers, Header{HeaderMessageID, m.ID})
+		m.Headers = append(m.Headers, Header{Name: HeaderMessageID, Value: m.ID})
 		if token != "" {
-			m.Headers = append(m.Headers, Header{HeaderToken, token})
+			m.Headers = append(m.Headers, Header{Name: HeaderToken, Value: token})
 		}
 	}
 	return op, nil
-}
-
-// traceHeaders returns the headers that continue the call's trace, without malformed ones.
-func traceHeaders(c *participant.Call) []Header {
-	parent, state := trace.Split(trace.Of([]string{c.TraceParent}, []string{c.TraceState}))
-	switch {
-	case parent == "":
-		return nil
-	case state == "":
-		return []Header{{"traceparent", parent}}
-	}
-	return []Header{{"traceparent", parent}, {"tracestate", state}}
-}
-
-func isTraceHeader(h Header) bool {
-	return strings.EqualFold(h.Name, "traceparent") || strings.EqualFold(h.Name, "tracestate")
 }
 
 // Scalar is the text of a field that may be written as a JSON string or number.
@@ -174,22 +145,30 @@ func (m *Message[D]) fill(w *wireMessage[D]) (err error) {
 	if err := m.To.Check(); err != nil {
 		return err
 	}
+	values := 0
+	for _, given := range []bool{w.Value != nil, w.ValueText != nil, w.ValueBase64 != nil} {
+		if given {
+			values++
+		}
+	}
 	optional, ok := any(m.To).(interface{ Valueless() bool })
 	switch {
 	case ok && optional.Valueless():
-		if w.Value != nil || w.ValueBase64 != nil {
+		if values > 0 {
 			return errors.New("this kind of message has no value: remove it")
 		}
-	case (w.Value == nil) == (w.ValueBase64 == nil):
-		return errors.New("set exactly one of value and value_base64")
+	case values != 1:
+		return errors.New("set exactly one of value, value_text and value_base64")
 	case w.Value != nil:
 		m.Value, m.JSON = w.Value, true
+	case w.ValueText != nil:
+		m.Value = []byte(*w.ValueText)
 	default:
 		if m.Value, err = DecodeBase64(*w.ValueBase64); err != nil {
 			return fmt.Errorf("value_base64: %w", err)
 		}
 	}
-	m.Headers, err = checkHeaders(w.Headers)
+	m.Headers, err = w.headers()
 	return err
 }
 
@@ -201,36 +180,6 @@ func DecodeBase64(text string) ([]byte, error) {
 		encoding = base64.RawURLEncoding
 	}
 	return encoding.DecodeString(strings.TrimRight(text, "=\r\n"))
-}
-
-// checkHeaders returns the user's headers, sorted by name.
-func checkHeaders(given map[string]*string) ([]Header, error) {
-	if len(given) > maxHeaders {
-		return nil, fmt.Errorf("%d headers; at most %d are allowed", len(given), maxHeaders)
-	}
-	headers := make([]Header, 0, len(given)+2)
-	size := 0
-	for _, name := range slices.Sorted(maps.Keys(given)) {
-		value, lower := given[name], strings.ToLower(name)
-		switch {
-		case name == "" || len(name) > maxHeaderNameBytes ||
-			strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r > '~' || r == ':' }):
-			return nil, fmt.Errorf("header %.64q: a name has 1 to %d printable ASCII characters, without spaces and colons",
-				name, maxHeaderNameBytes)
-		case strings.HasPrefix(lower, "assent-") || strings.HasPrefix(lower, "nats-"):
-			return nil, fmt.Errorf("header %q is reserved: names must not start with Assent- or Nats-", name)
-		case value == nil:
-			return nil, fmt.Errorf("header %q is null: use a string, or omit it", name)
-		case strings.ContainsFunc(*value, func(r rune) bool { return r != '\t' && unicode.IsControl(r) }):
-			return nil, fmt.Errorf("header %q has a control character in its value", name)
-		}
-		size += len(name) + len(*value)
-		headers = append(headers, Header{name, *value})
-	}
-	if size > maxHeaderBytes {
-		return nil, fmt.Errorf("the headers have %d bytes; at most %d are allowed", size, maxHeaderBytes)
-	}
-	return headers, nil
 }
 
 // describe explains a decoding error without the names of Go types.
@@ -255,7 +204,7 @@ func describe(err error) string {
 		return fmt.Sprintf("%sunknown field %.64q%s", prefix, field, hint)
 	case field == "":
 		return prefix + "not a JSON object" + hint
-	case strings.HasPrefix(field, "headers."):
+	case field == "value_text", strings.HasPrefix(field, "headers_base64."):
 		return fmt.Sprintf("%sfield %.64q is not a string", prefix, field)
 	}
 	return fmt.Sprintf("%sfield %.64q has the wrong type%s", prefix, field, hint)

@@ -38,6 +38,13 @@ func (q queue) Check() error {
 	return nil
 }
 
+func (queue) CheckHeader(h Header) error {
+	if h.Name == "unfit" {
+		return errors.New("does not suit the broker")
+	}
+	return nil
+}
+
 func (q queue) Valueless() bool { return q.Purge }
 
 func call(phase participant.Phase, token, payload string) *participant.Call {
@@ -49,22 +56,25 @@ func TestDecode(t *testing.T) {
 		{"queue":"a","value":{"n": 12345678901234567890.10,"s":"<\u00e9>"},"headers":{"z":"1","a":""}},
 		{"queue":"b","value":null}, {"queue":"c","value":"text"},
 		{"queue":"d","value_base64":"+/8="}, {"queue":"e","value_base64":"-_8"}, {"queue":"f","value_base64":""},
-		{"queue":"g","purge":true}]}`))
+		{"queue":"g","purge":true}, {"queue":"h","value_text":"{\"s\":\"\u00e9\"}\n"},
+		{"queue":"i","value_text":"","headers":{"a":null,"c: d":[1]},"headers_base64":{"b":"AP8="}}]}`))
 	if err != nil {
 		t.Fatal(err)
 	}
 	want := []Message[queue]{
-		{To: queue{Queue: "a"}, Value: []byte(`{"n": 12345678901234567890.10,"s":"<\u00e9>"}`), JSON: true, Headers: []Header{{"a", ""}, {"z", "1"}}},
+		{To: queue{Queue: "a"}, Value: []byte(`{"n": 12345678901234567890.10,"s":"<\u00e9>"}`), JSON: true, Headers: []Header{{"a", "", TextHeader}, {"z", "1", TextHeader}}},
 		{To: queue{Queue: "b"}, Value: []byte(`null`), JSON: true},
 		{To: queue{Queue: "c"}, Value: []byte(`"text"`), JSON: true},
 		{To: queue{Queue: "d"}, Value: []byte{0xfb, 0xff}},
 		{To: queue{Queue: "e"}, Value: []byte{0xfb, 0xff}},
 		{To: queue{Queue: "f"}, Value: []byte{}},
 		{To: queue{Queue: "g", Purge: true}},
+		{To: queue{Queue: "h"}, Value: []byte(`{"s":"é"}` + "\n")},
+		{To: queue{Queue: "i"}, Value: []byte{}, Headers: []Header{{"a", "null", JSONHeader}, {"b", "\x00\xff", BinaryHeader}, {"c: d", "[1]", JSONHeader}}},
 	}
 	for i := range want {
 		want[i].ID = fmt.Sprintf("%s/2/%d", transaction, i)
-		want[i].Headers = append(want[i].Headers, Header{"Assent-Message-Id", want[i].ID}, Header{"Assent-Token", "t1"})
+		want[i].Headers = append(want[i].Headers, Header{"Assent-Message-Id", want[i].ID, TextHeader}, Header{"Assent-Token", "t1", TextHeader})
 	}
 	if !reflect.DeepEqual(op.Messages, want) {
 		t.Errorf("got  %+v\nwant %+v", op.Messages, want)
@@ -78,7 +88,7 @@ func TestValidationReservesRoomForTheToken(t *testing.T) {
 		t.Fatal(err)
 	}
 	if h := op.Messages[0].Headers; len(h) != 2 || len(h[1].Value) < len(token) {
-		t.Errorf("headers %q have no room for a token", h)
+		t.Errorf("headers %v have no room for a token", h)
 	}
 }
 
@@ -88,8 +98,8 @@ func TestMessagesCarryTheCallsTraceContextAndToken(t *testing.T) {
 		parent, own string
 		want        []Header
 	}{
-		{parent, ``, []Header{{"traceparent", parent}, {"tracestate", "a=1"}}},
-		{parent, `"TraceParent":"own"`, []Header{{"TraceParent", "own"}}},
+		{parent, ``, []Header{{"traceparent", parent, TextHeader}, {"tracestate", "a=1", TextHeader}}},
+		{parent, `"TraceParent":"own"`, []Header{{"TraceParent", "own", TextHeader}}},
 		{"malformed", ``, nil},
 	} {
 		var got []Header
@@ -100,8 +110,8 @@ func TestMessagesCarryTheCallsTraceContextAndToken(t *testing.T) {
 			"Traceparent": {c.parent}, "Tracestate": {"a=1"}, "Assent-Token": {"restored"}, "Assent-Original-Token": {"original"},
 		}
 		participant.NewHandler("events", participant.ActionsOnly(p), participant.Limits{}, slog.New(slog.DiscardHandler)).ServeHTTP(httptest.NewRecorder(), r)
-		if want := append(c.want, Header{HeaderMessageID, transaction + "/1/0"}, Header{HeaderToken, "original"}); !reflect.DeepEqual(got, want) {
-			t.Errorf("headers = %q, want %q", got, want)
+		if want := append(c.want, Header{HeaderMessageID, transaction + "/1/0", TextHeader}, Header{HeaderToken, "original", TextHeader}); !reflect.DeepEqual(got, want) {
+			t.Errorf("headers = %v, want %v", got, want)
 		}
 	}
 }
@@ -125,15 +135,19 @@ func TestDecodeRefusesInvalidPayloads(t *testing.T) {
 		{one(`"value":1,"queue":"b"`), "duplicate"},
 		{one(`"headers":{}`), "exactly one of"},
 		{one(`"value":null,"value_base64":""`), "exactly one of"},
+		{one(`"value":1,"value_text":""`), "exactly one of"},
+		{one(`"value_text":{"type":"Buffer"}`), `"value_text" is not a string`},
+		{one(`"value_text":"","purge":true`), "has no value"},
 		{one(`"value":1,"purge":true`), "has no value"},
 		{one(`"value_base64":"a b"`), "value_base64: illegal base64"},
 		{one(`"value":1,"headers":{"ASSENT-token":"x"}`), "is reserved"},
-		{one(`"value":1,"headers":{"Nats-Msg-Id":"x"}`), "is reserved"},
-		{one(`"value":1,"headers":{"a:b":"x"}`), "printable ASCII"},
-		{one(`"value":1,"headers":{"":"x"}`), "printable ASCII"},
-		{one(`"value":1,"headers":{"a":"x\r\nAssent-Token: 9"}`), "control character"},
-		{one(`"value":1,"headers":{"a":1}`), `"headers.a" is not a string`},
-		{one(`"value":1,"headers":{"a":null}`), "is null"},
+		{one(`"value":1,"headers_base64":{"Assent-Token":""}`), "is reserved"},
+		{one(`"value":1,"headers":{"unfit":"x"}`), `header "unfit" does not suit the broker`},
+		{one(`"value":1,"headers_base64":{"a":1}`), `"headers_base64.a" is not a string`},
+		{one(`"value":1,"headers_base64":{"a":null}`), "is null"},
+		{one(`"value":1,"headers_base64":{"a":"a b"}`), "illegal base64"},
+		{one(`"value":1,"headers":{"a":""},"headers_base64":{"a":""}`), "in both"},
+		{one(`"value":1,"headers_base64":{` + strings.Join(many, ",") + `}`), "65 headers"},
 		{one(`"value":1,"headers":{` + strings.Join(many, ",") + `}`), "65 headers"},
 		{one(`"value":1,"headers":{"a":"` + strings.Repeat("x", maxHeaderBytes) + `"}`), "the headers have 32769 bytes"},
 		{one(`"value":"` + strings.Repeat("x", maxPayloadBytes) + `"`), "too_large: the payload has"},

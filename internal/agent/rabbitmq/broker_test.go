@@ -206,6 +206,26 @@ func TestConsumersReceiveValuesAndHeadersUnchanged(t *testing.T) {
 	}
 }
 
+func TestHeadersKeepTheirTypes(t *testing.T) {
+	t.Parallel()
+	v := newVhost(t, nil)
+	// Only CC routes this message to the queue.
+	op := publishtest.NewOperation(`{"exchange":"orders","routing_key":"unbound","value_text":"a \"text\"","headers":{"CC":["paid"],
+		"version":2,"large":-2147483649,"ratio":1.0,"urgent":false,"eta":null,"limits":[null,30,["a"],[]],"Nats-größe: x":"a\nb"}}`)
+	a := v.agent(t)
+	testkit.NoError(t, a.Check(t.Context(), op))
+	testkit.NoError(t, a.Attempt(t.Context(), op))
+	want := amqp.Table{
+		"CC": []any{"paid"}, "version": int32(2), "large": int64(-2147483649), "ratio": 1.0, "urgent": false, "eta": nil,
+		"limits": []any{nil, int32(30), []any{"a"}, []any(nil)}, "Nats-größe: x": "a\nb",
+		"Assent-Message-Id": op.ID(0), "Assent-Token": publishtest.Token,
+	}
+	got := v.receive(t)
+	if len(got) != 1 || !reflect.DeepEqual(got[0].Headers, want) || string(got[0].Body) != `a "text"` || got[0].ContentType != "" {
+		t.Errorf("got %#v, want one text with the headers %#v", got, want)
+	}
+}
+
 func TestUnpublishableMessagesAreRefused(t *testing.T) {
 	t.Parallel()
 	v := newVhost(t, nil)
@@ -240,6 +260,14 @@ func TestUnpublishableMessagesAreRefused(t *testing.T) {
 		{to(``), "invalid_payload", "set exchange"},
 		{to(`"exchange":"orders","routing_key":"` + strings.Repeat("é", 128) + `",`), "invalid_payload", "at most 255 bytes"},
 		{v.message(`"value":0,"headers":{"CC":"billing"}`), "invalid_payload", "reserved"},
+		{v.message(`"value":0,"headers":{"BCC":["billing",1]}`), "invalid_payload", "a list of strings"},
+		{v.message(`"value":0,"headers":{"x-death":[]}`), "invalid_payload", "reserved"},
+		{v.message(`"value":0,"headers":{"a":[{"type":"Buffer"}]}`), "invalid_payload", "holds an object"},
+		{v.message(`"value":0,"headers":{"a":9223372036854775808}`), "invalid_payload", "64 bits"},
+		{v.message(`"value":0,"headers":{"a":1e999}`), "invalid_payload", "64 bits"},
+		{v.message(`"value":0,"headers_base64":{"a":"AP8="}`), "invalid_payload", "only Kafka"},
+		{v.message(`"value":0,"headers":{"` + strings.Repeat("é", 128) + `":""}`), "invalid_payload", "more than 255 bytes"},
+		{v.message(`"value":0,"headers":{"Content-Type":null}`), "invalid_payload", "must be a string"},
 		{v.message(`"value":0,"headers":{"Content-Type":"` + strings.Repeat("x", 256) + `"}`), "invalid_payload", "at most 255 bytes"},
 	} {
 		if err := errors.Join(refused(a.Check(t.Context(), c.op), c.cause, c.why), refused(a.Attempt(t.Context(), c.op), c.cause, c.why)); err != nil {

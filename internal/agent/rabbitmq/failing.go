@@ -115,19 +115,19 @@ func newFailingRoutes() *failingRoutes {
 }
 
 // routeOf returns a message's route, which is a hash of the properties that decide where the message goes and whether
-// it is accepted. Headers count only without a routing key, when the exchange may route by headers. The size counts
-// because a queue with a limit in bytes may always reject large messages: from 1 KiB up, each power of two is a
-// separate route.
+// it is accepted. Headers other than CC and BCC count only without a routing key, when the exchange may route by
+// headers. The size counts because a queue with a limit in bytes may always reject large messages: from 1 KiB up, each
+// power of two is a separate route.
 func (f *failingRoutes) routeOf(m *message) uint64 {
 	var h maphash.Hash
 	h.SetSeed(f.seed)
 	maphash.WriteComparable(&h, [2]string{m.To.Exchange, m.To.RoutingKey})
 	maphash.WriteComparable(&h, bits.Len(uint(len(m.Value))>>10))
-	if m.To.RoutingKey == "" {
-		for _, header := range m.Headers {
-			if name := strings.ToLower(header.Name); !strings.HasPrefix(name, "assent-") && name != "traceparent" && name != "tracestate" {
-				maphash.WriteComparable(&h, header)
-			}
+	for _, header := range m.Headers {
+		name := strings.ToLower(header.Name)
+		unique := strings.HasPrefix(name, "assent-") || name == "traceparent" || name == "tracestate"
+		if addsRoutingKeys(header) || m.To.RoutingKey == "" && !unique {
+			maphash.WriteComparable(&h, header)
 		}
 	}
 	return h.Sum64()

@@ -252,6 +252,9 @@ func TestHeadersSelectTheRouteOnlyWithoutARoutingKey(t *testing.T) {
 	if f.routeOf(typed("", "paid", 1)) == f.routeOf(typed("", "viewed", 1)) {
 		t.Error("messages for different queues of a headers exchange share a route")
 	}
+	if f.routeOf(event("a", 1)) == f.routeOf(event("a", 2, publish.Header{Name: "CC", Value: `["b"]`, Kind: publish.JSONHeader})) {
+		t.Error("a message with further routing keys shares the route of one without")
+	}
 }
 
 func TestTableOfFailingRoutesIsBounded(t *testing.T) {

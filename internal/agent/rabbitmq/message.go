@@ -92,9 +92,8 @@ func (d destination) expiration() (string, error) {
 	return strconv.FormatInt(ttl.Milliseconds(), 10), nil
 }
 
-// encode returns a message as it is sent. It refuses headers that would make the broker close the channel. It also
-// refuses headers that exceed frameBytes, which would make the broker close the connection. frameBytes is 0 if there is
-// no limit or the limit is not known.
+// encode returns a message as it is sent. It refuses headers that exceed frameBytes, which would make the broker
+// close the connection. frameBytes is 0 if there is no limit.
 func encode(m *message, frameBytes int) (amqp.Publishing, error) {
 	p := amqp.Publishing{Headers: make(amqp.Table, len(m.Headers)), DeliveryMode: amqp.Persistent, MessageId: m.ID, Body: m.Value}
 	p.Priority, p.CorrelationId = uint8(m.To.Priority), m.To.CorrelationID
@@ -106,17 +105,13 @@ func encode(m *message, frameBytes int) (amqp.Publishing, error) {
 	}
 	size := 0
 	for _, h := range m.Headers {
-		switch {
-		case h.Name == "CC" || h.Name == "BCC" || h.Name == "x-death": // the broker expects lists in these
-			return p, publish.Refuse(publish.InvalidPayload, "header %q is reserved for RabbitMQ", h.Name)
-		case !strings.EqualFold(h.Name, "Content-Type"):
-			p.Headers[h.Name] = h.Value
-			size += 1 + len(h.Name) + 1 + 4 + len(h.Value) // with the lengths and the type
-		case len(h.Value) > maxShortString:
-			return p, publish.Refuse(publish.InvalidPayload, "header %q may have at most %d bytes", h.Name, maxShortString)
-		default:
+		if isContentType(h) {
 			p.ContentType = h.Value
+			continue
 		}
+		value, _ := fieldValue(h) // CheckHeader has accepted it
+		p.Headers[h.Name] = value
+		size += 1 + len(h.Name) + fieldSize(value)
 	}
 	// The frame's envelope, the content header, the length of the table, and the other properties.
 	size += 8 + 14 + 4 + 1 + len(p.ContentType) + 1 + 1 + len(p.MessageId) + 1 + 1 + len(p.CorrelationId) + 1 + len(p.Expiration)

@@ -4,6 +4,7 @@ package rabbitmq
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -85,6 +86,11 @@ func TestHeadersMustFitInAFrame(t *testing.T) {
 	m := &message{Headers: []publish.Header{{Name: "a", Value: string(make([]byte, 4096))}}}
 	if _, err := encode(m, 4096); !publish.IsRefusal(err) {
 		t.Errorf("got %v, want a refusal", err)
+	}
+	// The JSON text fits, but each of its numbers takes 5 bytes.
+	list := &message{Headers: []publish.Header{{Name: "a", Value: "[" + strings.Repeat("1,", 1000) + "1]", Kind: publish.JSONHeader}}}
+	if _, err := encode(list, 4096); !publish.IsRefusal(err) {
+		t.Errorf("got %v for a long list, want a refusal", err)
 	}
 	_, err := encode(m, 8192)
 	testkit.NoError(t, err)

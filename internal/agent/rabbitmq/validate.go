@@ -38,9 +38,6 @@ func (b *broker) Validate(ctx context.Context, op *operation) error {
 }
 
 func (b *broker) validate(ctx context.Context, m *message) error {
-	if _, err := encode(m, 0); err != nil { // needs no broker
-		return err
-	}
 	for attempt := 1; ; attempt++ {
 		conn, err := b.validating.connection(ctx)
 		if err != nil {
