@@ -279,6 +279,11 @@ def common_programs():
         run.sql("SET app.tenant = 'a'")
         run.write("order")
 
+    @program(Differs(BRANCHES + HANDLERS, {"data": ["limited", "order"]}))
+    def lock_timeout(run):
+        run.write("order")
+        run.write("unlimited" if run.sql("SHOW lock_timeout")[0][0] == "0" else "limited")
+
     @program()
     def isolation_level(run):
         run.write("order")

@@ -22,6 +22,7 @@ from ._model import Operation, Transaction
 from ._reserve_first import NOT_ENTERED, EntryCheck
 from ._traces import Traces
 
+# A SET or set_config that outlasts the transaction. The server cannot be asked, because it lists no custom settings.
 _CHANGES_SESSION = re.compile(
     r"(?:^|;|\*/) \s* SET \s+ (?!\s|(?:LOCAL|TRANSACTION|CONSTRAINTS)\b) | \bset_config \s* \( (?![^()]*\btrue\s*\))",
     re.IGNORECASE | re.VERBOSE,
