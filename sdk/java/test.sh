@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Usage: test.sh [--boot4 | --mysql], with the variables below set.
 # Lints, builds and tests the SDK. With --boot4, the same jars run under Spring Boot 4 instead of 3.
-# With ASSENT_TEST_MATRIX=whole, plain JDBC and Spring each get both conformance suites in full.
+# With ASSENT_TEST_MATRIX=whole, plain JDBC and Spring each get both conformance suites in full, and the
+# differential tables cover Envers and Spring Data Redis, which needs redis-server.
 # With --mysql, only own branches are tested, and ASSENT_TEST_DSN is the mysql:// URL of an empty database.
 set -euo pipefail
 : "${ASSENT_BIN:?the assent binary}" "${ASSENT_TEST_DSN:?a postgres:// URL of a superuser}"
@@ -84,4 +85,7 @@ else
   check conform_own SpringProgram
 fi
 wait
+if [ "${ASSENT_TEST_MATRIX:-}" = whole ]; then # last, because it changes the class path
+  check maven package -P$profiles,add-ons -Dtested-boot.version=$boot -Dtest=AddOnsTest -Dsurefire.failIfNoSpecifiedTests=false
+fi
 [ ! -e "$tmp/failed" ]

@@ -12,6 +12,7 @@
   <properties>
     <tested-boot.version>${spring-boot.version}</tested-boot.version>
     <tested-cloud.version>2025.0.0</tested-cloud.version>
+    <excluded-tests>**/AddOnsTest.java</excluded-tests>
   </properties>
 
   <dependencyManagement>
@@ -127,6 +128,14 @@
   <build>
     <plugins>
       <plugin>
+        <artifactId>maven-compiler-plugin</artifactId>
+        <configuration>
+          <testExcludes>
+            <testExclude>${excluded-tests}</testExclude>
+          </testExcludes>
+        </configuration>
+      </plugin>
+      <plugin>
         <artifactId>maven-dependency-plugin</artifactId>
         <version>3.8.1</version>
         <executions>
@@ -168,6 +177,40 @@
         <dependency>
           <groupId>org.springframework.boot</groupId>
           <artifactId>spring-boot-flyway</artifactId>
+          <scope>test</scope>
+        </dependency>
+      </dependencies>
+    </profile>
+    <profile>
+      <!-- For AddOnsTest alone, because Hibernate and Spring Boot would activate these libraries in every other test. -->
+      <id>add-ons</id>
+      <properties>
+        <excluded-tests>none</excluded-tests>
+      </properties>
+      <dependencies>
+        <dependency>
+          <groupId>org.hibernate.orm</groupId>
+          <artifactId>hibernate-envers</artifactId>
+          <scope>test</scope>
+        </dependency>
+        <dependency>
+          <groupId>org.springframework</groupId>
+          <artifactId>spring-context-support</artifactId>
+          <scope>test</scope>
+        </dependency>
+        <dependency>
+          <groupId>org.springframework.data</groupId>
+          <artifactId>spring-data-redis</artifactId>
+          <scope>test</scope>
+        </dependency>
+        <dependency>
+          <groupId>redis.clients</groupId>
+          <artifactId>jedis</artifactId>
+          <scope>test</scope>
+        </dependency>
+        <dependency>
+          <groupId>io.lettuce</groupId>
+          <artifactId>lettuce-core</artifactId>
           <scope>test</scope>
         </dependency>
       </dependencies>

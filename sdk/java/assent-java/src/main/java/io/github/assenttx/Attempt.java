@@ -26,7 +26,7 @@ final class Attempt {
   private final Deadline deadline;
   private final Payloads payloads;
   private final OwnSettings settings;
-  private final LateLockReport lateLocks;
+  private final BranchWarnings warnings;
   private final AtomicInteger stepNumbers = new AtomicInteger();
 
   /** The step key of the join, or null if the transaction began here. */
@@ -39,6 +39,8 @@ final class Attempt {
   private volatile @Nullable String unanswered;
   /** Set once a step is given up. The transaction must then not commit, because load would decide which steps it has. */
   private volatile @Nullable RejectedException overloaded;
+  /** Set once a partial rollback has undone the work around a deferred step, which cannot be withdrawn and so must not commit. */
+  private volatile @Nullable String orphaned;
   private volatile @Nullable Transaction aborted;
   /** Set before {@link #aborted}. */
   private volatile AbortedException.Cause abortCause = AbortedException.Cause.UNKNOWN;
@@ -47,13 +49,13 @@ final class Attempt {
   private boolean watching;
   private @Nullable Future<?> nextWatch;
 
-  Attempt(Session session, String id, Deadline deadline, Payloads payloads, OwnSettings settings, LateLockReport lateLocks) {
+  Attempt(Session session, String id, Deadline deadline, Payloads payloads, OwnSettings settings, BranchWarnings warnings) {
     this.session = session;
     this.id = id;
     this.deadline = deadline;
     this.payloads = payloads;
     this.settings = settings;
-    this.lateLocks = lateLocks;
+    this.warnings = warnings;
   }
 
   String id() {
@@ -169,7 +171,7 @@ final class Attempt {
         Dialect dialect = own.database().detect(local.handle());
         local.enterOwn(dialect, ticket == null ? requestTicket(own, options, dialect) : ticket);
         if (local.hasSnapshot()) {
-          snapshot = new Snapshot(own.service(), options.locks, lateLocks);
+          snapshot = new Snapshot(own.service(), options.locks, warnings);
         }
         return local;
       } catch (Throwable e) {
@@ -285,12 +287,14 @@ final class Attempt {
     try {
       local.prepareOwn();
     } catch (SQLException e) {
-      throw cannotPrepare(e);
+      RuntimeException usual = local.translate(e);
+      throw usual == null ? cannotPrepare(e) : usual;
     }
   }
 
   private static AssentException cannotPrepare(SQLException e) {
-    String cause = Sql.isRollbackOnly(e) ? "the function ignored an error of its local transaction" : Sql.message(e);
+    String cause = Sql.isRollbackOnly(e) ? "the function ignored an error of its local transaction, or marked it as rollback-only"
+        : Sql.message(e);
     return new AssentException("cannot prepare the own branch: " + cause, e);
   }
 
@@ -441,6 +445,22 @@ final class Attempt {
     return new AssentException(message, null);
   }
 
+  /** Reports that the local work around a deferred operation or a message is undone. */
+  synchronized void rolledBackDeferred(String service) {
+    if (!closed && !settings.ignoreSavepoints()) {
+      orphaned = "STEP_ROLLED_BACK: transaction " + id + " cannot commit, because a savepoint or an inner transaction was rolled back "
+          + "after it had added an operation at " + service + ", which cannot be withdrawn: add the operation after that work has "
+          + "succeeded, or set ignoreSavepoints (assent.ignore-savepoints in Spring) to commit it anyway";
+    }
+  }
+
+  /** Reports that the local work around an immediate step is undone. Such a step may only have read, so the transaction continues. */
+  synchronized void rolledBackImmediate(String service) {
+    if (!closed) { // afterwards, the rollback is that of the whole branch
+      warnings.keptStep(service);
+    }
+  }
+
   private synchronized void beginStep() {
     checkOpen();
     checkHealthy();
@@ -474,7 +494,7 @@ final class Attempt {
     if (rejected != null) {
       throw new RejectedException(rejected, "transaction " + id + " cannot commit without that step");
     }
-    String message = unanswered;
+    String message = unanswered == null ? orphaned : unanswered;
     if (message != null) {
       throw new AssentException(message, null);
     }

@@ -8,6 +8,7 @@ import java.sql.SQLException;
 import java.sql.Savepoint;
 import java.sql.Statement;
 import java.util.Objects;
+import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
 /** The user's view of a transaction's connection. It cannot end the transaction, and stops working when the work has ended. */
@@ -16,18 +17,16 @@ final class ConnectionHandle {
 
   private final Connection connection;
   private final Connection proxy;
-  private final @Nullable Operations operations;
+  private final Consumer<Object> onSavepoint;
+  private final Consumer<Object> onRollback;
   private volatile boolean revoked;
   private volatile boolean touched;
 
-  ConnectionHandle(Connection connection) {
-    this(connection, null);
-  }
-
-  /** Reports the connection's savepoints to a local commit's operations. */
-  ConnectionHandle(Connection connection, @Nullable Operations operations) {
+  /** Reports each new savepoint of the connection, and each rollback to one. */
+  ConnectionHandle(Connection connection, Consumer<Object> onSavepoint, Consumer<Object> onRollback) {
     this.connection = connection;
-    this.operations = operations;
+    this.onSavepoint = onSavepoint;
+    this.onRollback = onRollback;
     this.proxy = wrap(Connection.class, connection);
   }
 
@@ -76,10 +75,10 @@ final class ConnectionHandle {
     }
     try {
       Object result = method.invoke(target, arguments);
-      if (operations != null && result instanceof Savepoint) {
-        operations.savepoint(result);
-      } else if (operations != null && name.equals("rollback")) {
-        operations.rollBackTo(arguments[0]);
+      if (result instanceof Savepoint) {
+        onSavepoint.accept(result);
+      } else if (name.equals("rollback")) {
+        onRollback.accept(arguments[0]);
       }
       return result != null && Statement.class.isAssignableFrom(method.getReturnType()) ? wrap(method.getReturnType(), result) : result;
     } catch (InvocationTargetException e) {

@@ -36,7 +36,9 @@ public final class Database implements AutoCloseable {
   private final DataSource source;
   private final LocalTransaction.Factory transactions;
   private final int poolSize;
-  private final Isolation isolation;
+  /** Null unless the application has chosen a level. */
+  private final @Nullable Isolation isolation;
+  private final DefaultIsolation defaultIsolation = new DefaultIsolation();
   private final Admission admission;
   private volatile @Nullable Reserve reserve;
   private volatile @Nullable Dialect dialect;
@@ -44,7 +46,7 @@ public final class Database implements AutoCloseable {
   /** The isolation level of branches. */
   public enum Isolation { READ_COMMITTED, REPEATABLE_READ, SERIALIZABLE }
 
-  private Database(DataSource source, LocalTransaction.Factory transactions, int poolSize, Isolation isolation) {
+  private Database(DataSource source, LocalTransaction.Factory transactions, int poolSize, @Nullable Isolation isolation) {
     this.source = source;
     this.transactions = transactions;
     this.poolSize = poolSize;
@@ -59,7 +61,7 @@ public final class Database implements AutoCloseable {
 
   /** Runs branches in a framework's transactions, which must use connections of the same source. */
   public static Database of(DataSource source, LocalTransaction.Factory transactions) {
-    return new Database(source, transactions, poolSizeOf(source), Isolation.READ_COMMITTED);
+    return new Database(source, transactions, poolSizeOf(source), null);
   }
 
   /** States the size of the pool. That of HikariCP, DBCP and Tomcat is detected, and 10 is assumed for others. */
@@ -67,7 +69,10 @@ public final class Database implements AutoCloseable {
     return new Database(source, transactions, size, isolation);
   }
 
-  /** Sets the isolation level. The default is READ COMMITTED, which lock keys make safe. */
+  /**
+   * Sets the isolation level. The default is READ COMMITTED, which lock keys make safe. If PostgreSQL's own default is stricter, the first
+   * branch without a chosen level logs the warning {@code ISOLATION_LOWERED}.
+   */
   public Database withIsolation(Isolation level) {
     return new Database(source, transactions, poolSize, level);
   }
@@ -121,7 +126,7 @@ public final class Database implements AutoCloseable {
       return null;
     }
     try {
-      return new LocalWork(source, transactions.begin(), level == null ? isolation : level, release);
+      return new LocalWork(source, transactions.begin(), level == null ? isolation : level, defaultIsolation, release);
     } catch (Throwable failure) {
       release.run();
       throw failure;

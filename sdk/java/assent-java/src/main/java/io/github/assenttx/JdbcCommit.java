@@ -70,7 +70,7 @@ final class JdbcCommit {
     if (Dialect.of(connection) != Dialect.POSTGRESQL) {
       connection.setSavepoint("assent_begun");
     }
-    ConnectionHandle handle = new ConnectionHandle(connection, local.operations());
+    ConnectionHandle handle = new ConnectionHandle(connection, local::savepoint, local::savepointRollback);
     Operations outer = Operations.find();
     Operations.setCurrent(local.operations());
     try {

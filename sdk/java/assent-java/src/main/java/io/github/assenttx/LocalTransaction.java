@@ -2,6 +2,7 @@ package io.github.assenttx;
 
 import java.sql.Connection;
 import java.sql.SQLException;
+import org.jspecify.annotations.Nullable;
 
 /** A transaction in the application's database. Implement this to let a framework manage the transactions of a {@link Database}. */
 public interface LocalTransaction {
@@ -32,6 +33,17 @@ public interface LocalTransaction {
    * @param hooksCanRun false if this process will not learn of the commit, so that a hook that waits for it is an error
    */
   default void flush(boolean hooksCanRun) throws SQLException {}
+
+  /**
+   * Asks to run the listener if the framework undoes the work that the calling thread does now, by a rollback to a savepoint or of an inner
+   * transaction. The listener may also run when this whole transaction is rolled back.
+   */
+  default void onPartialRollback(Runnable listener) {}
+
+  /** Returns the framework's exception for an error at the prepare, or null to have it reported as an {@link AssentException}. */
+  default @Nullable RuntimeException translate(SQLException error) {
+    return null;
+  }
 
   /** Returns whether the transaction should stay open from the prepare until the decision, so that its hooks can run. */
   default boolean awaitsDecision() {

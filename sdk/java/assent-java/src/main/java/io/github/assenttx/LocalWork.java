@@ -10,23 +10,28 @@ import org.jspecify.annotations.Nullable;
 final class LocalWork implements AutoCloseable {
   private final DataSource source;
   private final LocalTransaction transaction;
-  private final Database.Isolation isolation;
+  /** Null unless the application has chosen a level. */
+  private final Database.@Nullable Isolation isolation;
+  private final DefaultIsolation defaultIsolation;
   private final Runnable release;
   /** Kept for {@link #cancel}, because a framework's transaction may be bound to its thread. */
   private final Connection connection;
   private final ConnectionHandle handle;
+  private final Savepoints savepoints = new Savepoints();
   private @Nullable XaBranch xa;
   private boolean maybePrepared;
   private boolean ended;
   private boolean canceled;
 
-  LocalWork(DataSource source, LocalTransaction transaction, Database.Isolation isolation, Runnable release) {
+  LocalWork(DataSource source, LocalTransaction transaction, Database.@Nullable Isolation isolation, DefaultIsolation defaultIsolation,
+      Runnable release) {
     this.source = source;
     this.transaction = transaction;
     this.isolation = isolation;
+    this.defaultIsolation = defaultIsolation;
     this.release = release;
     this.connection = transaction.connection();
-    this.handle = new ConnectionHandle(connection);
+    this.handle = new ConnectionHandle(connection, savepoints::add, savepoints::rollBackTo);
   }
 
   Connection handle() {
@@ -34,7 +39,11 @@ final class LocalWork implements AutoCloseable {
   }
 
   Json enter(String function, Json argument) throws SQLException {
-    return Sql.call(connection, "SET TRANSACTION ISOLATION LEVEL " + level() + "; ", function, argument);
+    Json reply = Sql.call(connection, "SET TRANSACTION ISOLATION LEVEL " + level() + "; ", function, argument);
+    if (isolation == null) {
+      defaultIsolation.check(connection);
+    }
+    return reply;
   }
 
   void enterOwn(Dialect dialect, Json ticket) throws SQLException {
@@ -48,11 +57,21 @@ final class LocalWork implements AutoCloseable {
 
   /** Returns whether entering takes a snapshot that all later statements read. */
   boolean hasSnapshot() {
-    return isolation != Database.Isolation.READ_COMMITTED;
+    return isolation != null && isolation != Database.Isolation.READ_COMMITTED;
   }
 
   private String level() {
-    return isolation.name().replace('_', ' ');
+    return isolation == null ? "READ COMMITTED" : isolation.name().replace('_', ' ');
+  }
+
+  /** Runs the listener if a savepoint or an inner transaction undoes the work that the calling thread does now. */
+  void onPartialRollback(Runnable listener) {
+    savepoints.onRollback(listener);
+    transaction.onPartialRollback(listener);
+  }
+
+  @Nullable RuntimeException translate(SQLException error) {
+    return transaction.translate(error);
   }
 
   void flush(boolean hooksCanRun) throws SQLException {
@@ -68,7 +87,12 @@ final class LocalWork implements AutoCloseable {
 
   void prepare(String statement) throws SQLException {
     maybePrepared = true;
-    Sql.execute(connection, statement);
+    try {
+      Sql.execute(connection, statement);
+    } catch (SQLException e) {
+      maybePrepared = !"40001".equals(e.getSQLState()); // after a serialization failure, hooks must learn of the rollback
+      throw e;
+    }
     releaseIfUnneeded();
   }
 

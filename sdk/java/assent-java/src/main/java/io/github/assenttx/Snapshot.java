@@ -18,9 +18,9 @@ final class Snapshot {
 
   private final String service;
   private final Set<String> early;
-  private final LateLockReport report;
+  private final BranchWarnings report;
 
-  Snapshot(String service, List<Lock> locks, LateLockReport report) {
+  Snapshot(String service, List<Lock> locks, BranchWarnings report) {
     this.service = service;
     this.early = locks.isEmpty() ? Set.of(WHOLE_SERVICE) : locks.stream().map(Lock::key).collect(Collectors.toSet());
     this.report = report;
@@ -30,7 +30,7 @@ final class Snapshot {
   void noteLocks(String lockedService, List<Lock> locks) {
     for (Lock lock : locks) {
       if (lockedService.equals(service) && !covers(lock.key())) {
-        report.warn(service, lock.key());
+        report.lateLock(service, lock.key());
       }
     }
   }

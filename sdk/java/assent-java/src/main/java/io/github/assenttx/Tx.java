@@ -13,6 +13,9 @@ import org.jspecify.annotations.Nullable;
  *
  * <p>A step throws {@link AbortedException} if the transaction is aborted, and {@link RejectedException} if the step changed nothing. After
  * any other {@link AssentException}, the transaction rolls back even if the function catches it.
+ *
+ * <p>A step is sent at once, so a savepoint or an inner transaction cannot undo it. If such a rollback passes a deferred operation or a
+ * message, the transaction fails. If it passes {@link #now} or {@link #act}, the client logs a warning once.
  */
 public final class Tx {
   /** The request header that names the caller's transaction. */
@@ -127,6 +130,10 @@ public final class Tx {
   /** Adds operations in one step, which acquires all their locks first. */
   public void add(Operation... operations) {
     send(operations);
+    if (local != null && operations.length > 0) {
+      String service = operations[0].service();
+      local.onPartialRollback(() -> attempt.rolledBackDeferred(service));
+    }
   }
 
   /**
@@ -141,6 +148,10 @@ public final class Tx {
 
   private <T> @Nullable T execute(Operation operation, Class<T> resultType) {
     Json result = send(operation.with("when", "now")).get(0);
+    if (local != null) {
+      String service = operation.service();
+      local.onPartialRollback(() -> attempt.rolledBackImmediate(service));
+    }
     try {
       return payloads.decode(result, resultType);
     } catch (RuntimeException e) {

@@ -14,6 +14,7 @@ import java.lang.reflect.Type;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Locale;
+import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.Future;
@@ -64,6 +65,11 @@ record AnnotatedMethod(String bean, Method method, Annotation annotation, boolea
         .map(AnnotatedMethod::actionName).collect(Collectors.toSet());
     found.replaceAll(m -> new AnnotatedMethod(m.bean, m.method, m.annotation, externals.contains(m.actionName())));
     return found;
+  }
+
+  static boolean occursIn(Class<?> type) {
+    return MethodIntrospector.selectMethods(type, ReflectionUtils.USER_DECLARED_METHODS).stream()
+        .anyMatch(method -> !AnnotatedElementUtils.findAllMergedAnnotations(method, TYPES).isEmpty());
   }
 
   /** Returns the action that the method performs or undoes, or an empty string. */
@@ -179,13 +185,22 @@ record AnnotatedMethod(String bean, Method method, Annotation annotation, boolea
 
   private Invoker handler(BeanFactory beans) {
     SingletonSupplier<Method> invocable = SingletonSupplier.of(() -> invocable(beans));
-    return (call, payload) -> {
+    CacheCheck cacheCheck = new CacheCheck();
+    Invoker plain = (call, payload) -> {
       Object[] arguments = Stream.of(method.getParameterTypes()).map(type -> type == contextType() ? call : payload).toArray();
       try {
         return invocable.obtain().invoke(beans.getBean(bean), arguments);
       } catch (InvocationTargetException e) {
         throw e.getCause() instanceof Exception cause ? cause : e;
       }
+    };
+    return external ? plain : (call, payload) -> {
+      boolean learnsOutcome = !(annotation instanceof AssentOperation);
+      cacheCheck.check(method, AopUtils.getTargetClass(beans.getBean(bean)), learnsOutcome);
+      if (!learnsOutcome) {
+        return plain.call(call, payload);
+      }
+      return new CacheChanges(method).collectInBranch(() -> Optional.ofNullable(plain.call(call, payload))).orElse(null);
     };
   }
 

@@ -38,6 +38,7 @@ import org.springframework.context.annotation.Import;
 import org.springframework.context.annotation.Lazy;
 import org.springframework.context.annotation.Role;
 import org.springframework.core.Ordered;
+import org.springframework.core.env.Environment;
 import org.springframework.transaction.ConfigurableTransactionManager;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionExecutionListener;
@@ -49,6 +50,8 @@ import org.springframework.util.ClassUtils;
 @Import(HealthConfiguration.class)
 @EnableConfigurationProperties(AssentProperties.class)
 public class AssentAutoConfiguration {
+  private final Warnings warnings = new Warnings();
+
   AssentAutoConfiguration() {}
 
   @Bean
@@ -56,7 +59,8 @@ public class AssentAutoConfiguration {
   Assent assent(AssentProperties properties, ObjectProvider<Database> database, Codec codec, ObjectProvider<AssentCustomizer> customizers) {
     Assent.Builder builder = Assent.builder().codec(codec).lenientJoins(properties.legacy())
         .failFast(properties.failFast()).returnEarly(properties.returnEarly()).reserveFirstLimit(properties.reserveFirstLimit())
-        .trackSavepoints(properties.trackSavepoints()).lateConstraints(properties.lateConstraints());
+        .trackSavepoints(properties.trackSavepoints()).lateConstraints(properties.lateConstraints())
+        .ignoreSavepoints(properties.ignoreSavepoints());
     if (!properties.endpoints().isEmpty()) {
       builder.endpoints(properties.endpoints().toArray(String[]::new));
     }
@@ -71,18 +75,23 @@ public class AssentAutoConfiguration {
   @Bean
   @Lazy // a client without an own branch needs no database
   @ConditionalOnMissingBean
-  Database assentDatabase(AssentProperties properties, DataSource source, PlatformTransactionManager manager, BeanFactory beans) {
+  Database assentDatabase(AssentProperties properties, DataSource source, PlatformTransactionManager manager, BeanFactory beans,
+      Environment environment) {
     boolean hasJpa = isPresent("jakarta.persistence.EntityManagerFactory") && isPresent("org.springframework.orm.jpa.EntityManagerHolder");
     if (hasJpa) {
       JpaCheck.run(beans);
     }
-    Runnable cacheCheck = cacheCheck(beans, source, properties);
+    SpringTransaction.Settings settings = new SpringTransaction.Settings(cacheCheck(beans, source, properties),
+        new LostHooks(warnings, properties.allowLostHooks()), new LazyConnections(source, warnings), properties.wrapPrepareErrors());
     Database database = Database.of(source, () -> {
       if (hasJpa) {
         JpaCheck.checkSessionIsEmpty(manager);
       }
-      return SpringTransaction.begin(manager, source, cacheCheck);
-    }).withIsolation(properties.isolation());
+      return SpringTransaction.begin(manager, source, settings);
+    });
+    if (environment.containsProperty("assent.isolation") || properties.isolation() != Database.Isolation.READ_COMMITTED) {
+      database = database.withIsolation(properties.isolation());
+    }
     return properties.poolSize() == null ? database : database.withPoolSize(properties.poolSize());
   }
 
@@ -97,7 +106,8 @@ public class AssentAutoConfiguration {
     String service = Objects.requireNonNull(properties.decidedBy());
     List<TransactionExecutionListener> listeners = new ArrayList<>(configurable.getTransactionExecutionListeners()); // may be immutable
     BoundConnections connections = new BoundConnections(source, manager, properties.failFast());
-    listeners.add(new LocalCommitListener(assent, service, connections, properties, cacheCheck(beans, source, properties)));
+    listeners.add(new LocalCommitListener(assent, service, connections, properties, cacheCheck(beans, source, properties),
+        new LazyConnections(source, warnings)));
     configurable.setTransactionExecutionListeners(listeners);
     return new LocalCommits();
   }
@@ -128,6 +138,11 @@ public class AssentAutoConfiguration {
   @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
   static Advisor assentAdvisor(ConfigurableListableBeanFactory beans) {
     return AssentInterceptor.advisor(new AssentInterceptor(beans));
+  }
+
+  @Bean
+  static AdvicePlacement assentAdvicePlacement(BeanFactory beans) {
+    return new AdvicePlacement(beans);
   }
 
   @Bean

@@ -2,6 +2,7 @@ package io.github.assenttx.spring;
 
 import io.github.assenttx.Assent;
 import io.github.assenttx.Lock;
+import io.github.assenttx.OutcomeUnknownException;
 import io.github.assenttx.TxOptions;
 import java.lang.reflect.Method;
 import java.time.Duration;
@@ -30,6 +31,7 @@ import org.springframework.core.annotation.AnnotatedElementUtils;
 import org.springframework.expression.EvaluationContext;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.annotation.AnnotationTransactionAttributeSource;
+import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.util.ClassUtils;
 import org.springframework.util.function.SingletonSupplier;
 
@@ -39,6 +41,7 @@ final class AssentInterceptor implements MethodInterceptor {
   private final ParameterNameDiscoverer parameterNames = new DefaultParameterNameDiscoverer();
   private final SingletonSupplier<AssentProperties> properties;
   private final AnnotationTransactionAttributeSource attributes;
+  private final CacheCheck cacheCheck = new CacheCheck();
   private final Map<String, Template> templates = new ConcurrentHashMap<>();
 
   AssentInterceptor(ConfigurableListableBeanFactory beans) {
@@ -87,15 +90,32 @@ final class AssentInterceptor implements MethodInterceptor {
     TransactionDefinition declared = own && !legacy ? attributes.getTransactionAttribute(method, type) : null;
     LocalAttributes local = new LocalAttributes(declared == null ? TransactionDefinition.withDefaults() : declared);
     // An invocation remembers its place among the interceptors, so each try needs a copy.
-    Assent.Work<Optional<Object>, Throwable> work =
-        local.around(tx -> Optional.ofNullable(((ProxyMethodInvocation) invocation).invocableClone().proceed()));
+    CacheChanges.Invocation<Optional<Object>, Throwable> body =
+        () -> Optional.ofNullable(((ProxyMethodInvocation) invocation).invocableClone().proceed());
+    cacheCheck.check(method, type, !joins);
     if (joins) {
-      return assent.obtain().join(CurrentRequest::header, local.applyTo(options), work).orElse(null);
+      return assent.obtain().join(CurrentRequest::header, local.applyTo(options), local.around(tx -> body.proceed())).orElse(null);
     }
     if (!legacy) {
       options = options.retryIf(EntityArguments.unchanged(invocation.getArguments()));
     }
-    return assent.obtain().call(local.applyTo(options), work).orElse(null);
+    CacheChanges cache = new CacheChanges(method);
+    if (own) {
+      return assent.obtain().call(local.applyTo(options), local.around(tx -> cache.collectInBranch(body))).orElse(null);
+    }
+    return callWithoutBranch(options, cache, body).orElse(null);
+  }
+
+  /** No local transaction reports this outcome to the cache. */
+  private <T> T callWithoutBranch(TxOptions options, CacheChanges cache, CacheChanges.Invocation<T, Throwable> body) throws Throwable {
+    try {
+      T result = assent.obtain().call(options, tx -> cache.collect(body));
+      cache.afterCompletion(TransactionSynchronization.STATUS_COMMITTED);
+      return result;
+    } catch (OutcomeUnknownException e) {
+      cache.afterCompletion(TransactionSynchronization.STATUS_UNKNOWN);
+      throw e;
+    }
   }
 
   private TxOptions joinOptions(Method method, EvaluationContext context) {

@@ -25,13 +25,17 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
  * @param trackSavepoints Whether to ask the database which operations have survived savepoints in plain SQL.
  * @param lateConstraints Whether PostgreSQL checks a local commit's deferred constraints only at its COMMIT.
  * @param reserveFirstLimit How many calls of ReserveFirstTemplate may have submitted and lack a connection.
+ * @param ignoreSavepoints Whether a branch commits a deferred operation although a savepoint or an inner transaction has undone its work.
+ * @param allowLostHooks Whether a join or an operation commits without its Redis transaction and Hibernate's post-commit listeners.
+ * @param wrapPrepareErrors Whether a violated constraint or a serialization failure at a branch's prepare is an AssentException.
  */
 @ConfigurationProperties("assent")
 public record AssentProperties(@DefaultValue("true") boolean enabled, @DefaultValue List<String> endpoints, @Nullable String own,
     @Nullable Integer poolSize, @DefaultValue("READ_COMMITTED") Database.Isolation isolation, @Nullable Duration deadline,
     @DefaultValue("WARN") Unjoined unjoinedRequests, @DefaultValue Service participant, @Nullable String compatibility,
     @Nullable String decidedBy, boolean failFast, boolean returnEarly, @DefaultValue("true") boolean trackSavepoints,
-    boolean lateConstraints, @DefaultValue("128") int reserveFirstLimit) {
+    boolean lateConstraints, @DefaultValue("128") int reserveFirstLimit, boolean ignoreSavepoints, boolean allowLostHooks,
+    boolean wrapPrepareErrors) {
   /** Rejects an unknown release. */
   public AssentProperties {
     if (compatibility != null && !compatibility.isEmpty() && !compatibility.matches("0\\.[45](\\.0)?")) {

@@ -59,9 +59,13 @@ final class BoundConnection {
     return used;
   }
 
+  boolean canWrap() {
+    return transaction != null;
+  }
+
   /** Makes everyone use a wrapper of the connection, and returns whether that was possible. Nobody may have the connection yet. */
   boolean wrap(UnaryOperator<Connection> wrapper) {
-    if (transaction == null) {
+    if (!canWrap()) {
       return false;
     }
     ConnectionHandle handle = original.getConnectionHandle();

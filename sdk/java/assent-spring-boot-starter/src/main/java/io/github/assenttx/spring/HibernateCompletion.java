@@ -1,7 +1,9 @@
 package io.github.assenttx.spring;
 
-import jakarta.persistence.EntityManager;
+import java.util.IdentityHashMap;
 import java.util.List;
+import java.util.Map;
+import java.util.stream.Stream;
 import org.hibernate.FlushMode;
 import org.hibernate.engine.spi.SessionImplementor;
 import org.springframework.dao.support.DataAccessUtils;
@@ -14,28 +16,49 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
  * and increments of the optimistic lock modes. This class needs Hibernate and Spring ORM.
  */
 final class HibernateCompletion {
+  private static final boolean HAS_ENVERS = AssentAutoConfiguration.isPresent("org.hibernate.envers.Audited");
+
   private HibernateCompletion() {}
 
   /** Flush first. Hibernate removes the work from its queue, so its commit does not repeat it. */
   static void run() {
-    // A copy, because the work may bind further resources.
-    for (Object resource : List.copyOf(TransactionSynchronizationManager.getResourceMap().values())) {
-      if (resource instanceof EntityManagerHolder holder) {
-        complete(holder.getEntityManager());
-      }
-    }
+    sessions().forEach(HibernateCompletion::complete);
+  }
+
+  /** Returns whether Envers may audit the transaction. It writes its rows only once, so {@link #run} must follow the last change. */
+  static boolean isAudited() {
+    return HAS_ENVERS && sessions().stream().anyMatch(session ->
+        !"false".equals(String.valueOf(session.getFactory().getProperties().get("hibernate.integration.envers.enabled"))));
   }
 
   /** Returns whether a session's commit would leave its changed entities unwritten. */
   static boolean flushesManually() {
-    return TransactionSynchronizationManager.getResourceMap().values().stream().anyMatch(resource ->
-        resource instanceof EntityManagerHolder holder && holder.getEntityManager().isOpen()
-            && holder.getEntityManager().getDelegate() instanceof SessionImplementor session
-            && session.getHibernateFlushMode() == FlushMode.MANUAL);
+    return sessions().stream().anyMatch(session -> session.getHibernateFlushMode() == FlushMode.MANUAL);
   }
 
-  private static void complete(EntityManager entities) {
-    if (entities.isOpen() && entities.getDelegate() instanceof SessionImplementor session && session.isTransactionInProgress()) {
+  /** Keeps the thread's sessions from flushing at their commit. Returns the step that restores those that stay open. */
+  static Runnable suspendFlushing() {
+    Map<SessionImplementor, FlushMode> modes = new IdentityHashMap<>();
+    sessions().stream().filter(SessionImplementor::isTransactionInProgress)
+        .forEach(session -> modes.put(session, session.getHibernateFlushMode()));
+    modes.keySet().forEach(session -> session.setHibernateFlushMode(FlushMode.MANUAL));
+    return () -> modes.forEach((session, mode) -> {
+      if (session.isOpen()) {
+        session.setHibernateFlushMode(mode);
+      }
+    });
+  }
+
+  /** Returns the thread's open sessions. */
+  static List<SessionImplementor> sessions() {
+    return TransactionSynchronizationManager.getResourceMap().values().stream().flatMap(resource ->
+        resource instanceof EntityManagerHolder holder && holder.getEntityManager().isOpen()
+            && holder.getEntityManager().getDelegate() instanceof SessionImplementor session ? Stream.of(session) : Stream.empty())
+        .toList();
+  }
+
+  private static void complete(SessionImplementor session) {
+    if (session.isTransactionInProgress()) {
       try {
         session.getActionQueue().beforeTransactionCompletion();
       } catch (RuntimeException e) { // callers expect the same exceptions as from a commit

@@ -2,6 +2,7 @@ package io.github.assenttx.spring;
 
 import java.sql.Connection;
 import java.util.Optional;
+import org.hibernate.SessionEventListener;
 import org.hibernate.engine.spi.SessionImplementor;
 import org.hibernate.resource.jdbc.spi.LogicalConnectionImplementor;
 import org.springframework.orm.jpa.EntityManagerHolder;
@@ -24,6 +25,19 @@ final class HibernateConnection {
         resource instanceof EntityManagerHolder holder && holder.getEntityManager().isOpen()
             && holder.getEntityManager().getDelegate() instanceof SessionImplementor session && session.isTransactionInProgress()
             && !session.getJdbcCoordinator().getLogicalConnection().isPhysicallyConnected());
+  }
+
+  /** Runs the step before each statement that the transaction's session prepares, for as long as the session is open. */
+  static void beforeStatements(Runnable step) {
+    HibernateCompletion.sessions().stream().filter(SessionImplementor::isTransactionInProgress)
+        .forEach(session -> session.addEventListeners(new StatementListener(step)));
+  }
+
+  private record StatementListener(Runnable step) implements SessionEventListener {
+    @Override
+    public void jdbcPrepareStatementStart() {
+      step.run();
+    }
   }
 
   static void disconnect(Connection connection) {

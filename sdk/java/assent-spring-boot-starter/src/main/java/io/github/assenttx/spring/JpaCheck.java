@@ -38,17 +38,15 @@ final class JpaCheck {
     return HAS_HIBERNATE && delegate instanceof Session session && session.getStatistics().getEntityCount() == 0;
   }
 
-  /** Rejects features of Hibernate that depend on seeing the local commit. */
+  /** Rejects or watches the features of Hibernate that depend on seeing the local commit. */
   static void run(BeanFactory beans) {
     beans.getBeanProvider(EntityManagerFactory.class).forEach(factory -> {
-      if (ClassUtils.isPresent("org.hibernate.envers.Audited", JpaCheck.class.getClassLoader())
-          && !"false".equals(String.valueOf(factory.getProperties().get("hibernate.integration.envers.enabled")))) {
-        throw new IllegalStateException("Assent cannot be used with Hibernate Envers, whose audit rows would be written after the branch "
-            + "is prepared: remove it, or set hibernate.integration.envers.enabled=false");
-      }
-      if (factory.getCache() != null && factory.getCache().getClass().getSimpleName().equals("EnabledCaching")) {
+      if (factory.getCache() != null && factory.getCache().getClass().getName().equals(PrivateMembers.HIBERNATE_CACHE)) {
         throw new IllegalStateException("Assent cannot be used with Hibernate's second-level cache, which would keep rows that a branch "
             + "has changed: set hibernate.cache.use_second_level_cache=false");
+      }
+      if (HAS_HIBERNATE) {
+        PostCommitListeners.watch(factory);
       }
     });
   }

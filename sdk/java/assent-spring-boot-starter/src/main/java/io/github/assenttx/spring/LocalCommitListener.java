@@ -26,21 +26,25 @@ final class LocalCommitListener implements TransactionExecutionListener {
   private final BoundConnections connections;
   private final AssentProperties properties;
   private final Runnable cacheCheck;
+  private final LazyConnections lazy;
   private final RollbackDetector detector = new RollbackDetector();
   /** Spring drops a transaction's synchronizations before it reports the end. The keys are weak, because it does not on every path. */
   private final Map<TransactionExecution, PendingCommit> committing = Collections.synchronizedMap(new WeakHashMap<>());
 
-  LocalCommitListener(Assent assent, String service, BoundConnections connections, AssentProperties properties, Runnable cacheCheck) {
+  LocalCommitListener(Assent assent, String service, BoundConnections connections, AssentProperties properties, Runnable cacheCheck,
+      LazyConnections lazy) {
     this.assent = assent;
     this.service = service;
     this.connections = connections;
     this.properties = properties;
     this.cacheCheck = cacheCheck;
+    this.lazy = lazy;
   }
 
   @Override
   public void beforeBegin(TransactionExecution transaction) {
     if (canDecide(transaction)) {
+      detector.beforeBegin(lazy);
       connections.beforeBegin(transaction);
     }
   }
@@ -54,11 +58,8 @@ final class LocalCommitListener implements TransactionExecutionListener {
     if (connection == null) {
       return;
     }
-    PendingCommit pending = new PendingCommit(() -> assent.localCommit(service, connection.use()), connection, detector);
-    pending.begin();
-    if (detector.isOnMySql() && properties.trackSavepoints()) {
-      pending.followJdbcSavepoints();
-    }
+    PendingCommit pending = new PendingCommit(() -> assent.localCommit(service, connection.use()), connection, detector, lazy);
+    pending.begin(properties.trackSavepoints());
     TransactionSynchronizationManager.registerSynchronization(pending);
   }
 
@@ -91,12 +92,18 @@ final class LocalCommitListener implements TransactionExecutionListener {
     Set<TransactionSynchronization> done = Collections.newSetFromMap(new IdentityHashMap<>());
     done.addAll(TransactionSynchronizationManager.getSynchronizations());
     flush(status);
+    if (SpringTransaction.HAS_HIBERNATE && !(pending.hasCallback() && HibernateCompletion.isAudited())) {
+      HibernateCompletion.run();
+    }
     pending.mark(properties.deadline(), () -> {
       for (int known = -1; known < done.size(); ) { // a callback may register hooks, as MyBatis does for its batches
         known = done.size();
         TransactionSynchronizationManager.getSynchronizations().stream().filter(done::add).forEachOrdered(hook -> hook.beforeCommit(false));
       }
       flush(status);
+      if (SpringTransaction.HAS_HIBERNATE) {
+        HibernateCompletion.run();
+      }
     });
   }
 
@@ -106,9 +113,6 @@ final class LocalCommitListener implements TransactionExecutionListener {
     }
     cacheCheck.run();
     status.flush();
-    if (SpringTransaction.HAS_HIBERNATE) {
-      HibernateCompletion.run();
-    }
   }
 
   @Override

@@ -42,7 +42,7 @@ public class LocalCommits {
   /** See {@link Operations#beforeCommit}. The callback's changes to entities are flushed. */
   public void beforeCommit(Operations.Callback callback) {
     try {
-      PendingCommit.current().beforeCommit(callback);
+      PendingCommit.addCallback(callback);
     } catch (SQLException e) {
       throw translate(e);
     }

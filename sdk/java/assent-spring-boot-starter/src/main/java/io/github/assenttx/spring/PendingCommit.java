@@ -20,20 +20,24 @@ import org.springframework.util.function.SingletonSupplier;
 final class PendingCommit implements TransactionSynchronization {
   private final BoundConnection connection;
   private final RollbackDetector detector;
+  private final LazyConnections lazy;
   /** Lazy, because most transactions add no operations, and Hibernate may not have connected yet. */
   private SingletonSupplier<LocalCommit> local;
   private boolean wrapped;
+  private boolean detectorBegun;
   private boolean used;
+  private boolean hasCallback;
   private boolean closed;
   private boolean submitted;
   private boolean marked;
   private @Nullable RuntimeException failure;
   private @Nullable SQLException savepointFailure;
 
-  PendingCommit(Supplier<LocalCommit> local, BoundConnection connection, RollbackDetector detector) {
+  PendingCommit(Supplier<LocalCommit> local, BoundConnection connection, RollbackDetector detector, LazyConnections lazy) {
     this.local = SingletonSupplier.of(local);
     this.connection = connection;
     this.detector = detector;
+    this.lazy = lazy;
   }
 
   static Optional<PendingCommit> find() {
@@ -46,10 +50,17 @@ final class PendingCommit implements TransactionSynchronization {
 
   static Operations current() {
     PendingCommit pending = find().filter(found -> !found.closed).orElseThrow(() -> new IllegalStateException("LocalCommits needs an open, "
-        + "writable @Transactional of the primary manager and DataSource, and assent.enabled. In an own branch, use Tx.current() instead"));
+        + "writable @Transactional of the primary manager and DataSource, and assent.enabled. An entity listener that runs at the commit "
+        + "cannot add the first operation, so flush before that. In an own branch, use Tx.current() instead"));
+    pending.lazy.beforeConnect();
     pending.used = true;
     pending.checkSavepoint();
     return pending.local.obtain().operations();
+  }
+
+  static void addCallback(Operations.Callback callback) throws SQLException {
+    current().beforeCommit(callback);
+    find().orElseThrow().hasCallback = true;
   }
 
   /** Removes the current one from a branch's local transaction, whose commit decides nothing. */
@@ -57,7 +68,10 @@ final class PendingCommit implements TransactionSynchronization {
     PendingCommit pending = find().orElse(null);
     if (pending != null) {
       pending.connection.unwrap();
-      pending.detector.withdraw(pending.connection.holder());
+      if (pending.detectorBegun) {
+        pending.detector.withdraw(pending.connection.holder());
+      }
+      pending.detectorBegun = true; // so that a session's listener leaves the branch alone
       List<TransactionSynchronization> hooks = TransactionSynchronizationManager.getSynchronizations();
       TransactionSynchronizationManager.clearSynchronization();
       TransactionSynchronizationManager.initSynchronization();
@@ -65,20 +79,41 @@ final class PendingCommit implements TransactionSynchronization {
     }
   }
 
-  void begin() {
-    savepointFailure = detector.begin(connection.holder());
+  /**
+   * Sets the detector's savepoint. A lazy connection gets it just before its first statement, when the application has chosen its database.
+   *
+   * @param followsJdbc whether to follow the savepoints that the application sets on a MySQL connection itself
+   */
+  void begin(boolean followsJdbc) {
+    if (!detector.mayBeNeeded()) {
+      detectorBegun = true;
+      return;
+    }
+    boolean waits = LazyConnections.isLazy(lazy.source()) && connection.canWrap();
+    if (!waits) {
+      beginDetector();
+    } else if (SpringTransaction.HAS_HIBERNATE) {
+      HibernateConnection.beforeStatements(this::beginDetector);
+    }
+    if (waits || followsJdbc && detector.isOnMySql()) {
+      boolean wraps = connection.wrap(target -> WatchedConnection.wrap(target, this::beginDetector, followsJdbc ? local::obtain : null));
+      wrapped = wraps && followsJdbc;
+    }
+  }
+
+  private void beginDetector() {
+    if (!detectorBegun) {
+      detectorBegun = true;
+      savepointFailure = detector.begin(connection::use);
+    }
   }
 
   /** Without the detector's savepoint, the mark would fail as if the transaction had ended early. */
   private void checkSavepoint() {
+    beginDetector();
     if (savepointFailure != null) {
       throw LocalCommits.translate(savepointFailure);
     }
-  }
-
-  /** Also follows the savepoints that the application sets on the connection itself. */
-  void followJdbcSavepoints() {
-    wrapped = connection.wrap(target -> ReportedSavepoints.wrap(target, () -> local.obtain()));
   }
 
   /** Returns the connection, and has it released right after the COMMIT if the settings of its pool are known. */
@@ -86,6 +121,8 @@ final class PendingCommit implements TransactionSynchronization {
     if (settings != null) {
       connection.allowRelease(settings);
     }
+    lazy.beforeConnect();
+    beginDetector();
     return connection.use();
   }
 
@@ -95,6 +132,10 @@ final class PendingCommit implements TransactionSynchronization {
     used = true;
     submitted = true;
     checkSavepoint();
+  }
+
+  boolean hasCallback() {
+    return hasCallback;
   }
 
   boolean isEmpty() {
@@ -152,12 +193,14 @@ final class PendingCommit implements TransactionSynchronization {
 
   @Override
   public void afterCommit() {
+    detectorBegun = true; // a hook's statement is outside the transaction
     finish(true, LocalCommit::committed);
   }
 
   /** Spring may report a rollback after a COMMIT whose response was lost, so only the agent's check counts. */
   @Override
   public void afterCompletion(int status) {
+    detectorBegun = true; // an open-in-view session keeps its listener
     if (status != STATUS_COMMITTED) {
       finish(false, marked ? LocalCommit::confirmRollback : LocalCommit::rollBack);
     }

@@ -2,30 +2,29 @@ package io.github.assenttx.spring;
 
 import io.github.assenttx.LocalTransaction;
 import java.lang.System.Logger.Level;
-import java.lang.reflect.Field;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.sql.Statement;
+import java.util.ArrayList;
 import java.util.Collections;
 import java.util.IdentityHashMap;
 import java.util.List;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.Set;
 import java.util.stream.Stream;
 import javax.sql.DataSource;
+import org.jspecify.annotations.Nullable;
 import org.springframework.jdbc.datasource.ConnectionHolder;
+import org.springframework.jdbc.support.SQLStateSQLExceptionTranslator;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionException;
 import org.springframework.transaction.TransactionStatus;
-import org.springframework.transaction.event.TransactionPhase;
-import org.springframework.transaction.event.TransactionalApplicationListener;
 import org.springframework.transaction.support.DefaultTransactionDefinition;
-import org.springframework.transaction.support.ResourceHolderSynchronization;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.transaction.support.TransactionSynchronizationUtils;
-import org.springframework.util.ReflectionUtils;
 
 /** A branch's local transaction under Spring's transaction manager, so that JPA, JdbcTemplate and {@code @Transactional} take part. */
 final class SpringTransaction implements LocalTransaction {
@@ -37,16 +36,30 @@ final class SpringTransaction implements LocalTransaction {
   private final PlatformTransactionManager manager;
   private final TransactionStatus status;
   private final Connection connection;
-  private final Runnable cacheCheck;
+  private final Settings settings;
+  /** The class of a post-commit listener that Hibernate has queued. */
+  private @Nullable Class<?> postCommitListener;
   private boolean hooksCanRun;
   private boolean hasHooks;
   private End ending = End.IN_DOUBT;
 
-  private SpringTransaction(PlatformTransactionManager manager, TransactionStatus status, Connection connection, Runnable cacheCheck) {
+  /** What all branches of an application share. */
+  record Settings(Runnable cacheCheck, LostHooks lostHooks, LazyConnections lazy, boolean wrapPrepareErrors) {}
+
+  private SpringTransaction(PlatformTransactionManager manager, TransactionStatus status, Connection connection, Settings settings) {
     this.manager = manager;
     this.status = status;
     this.connection = connection;
-    this.cacheCheck = cacheCheck;
+    this.settings = settings;
+  }
+
+  /** Returns the thread's branch, unless an inner transaction has suspended it. */
+  static Optional<SpringTransaction> current() {
+    if (!TransactionSynchronizationManager.isSynchronizationActive()) {
+      return Optional.empty();
+    }
+    return TransactionSynchronizationManager.getSynchronizations().stream()
+        .flatMap(hook -> hook instanceof Marker marker ? Stream.of(marker.branch) : Stream.empty()).findAny();
   }
 
   static boolean isMySql(Connection connection) throws SQLException {
@@ -72,7 +85,7 @@ final class SpringTransaction implements LocalTransaction {
         .anyMatch(hook -> hook instanceof Remainder remainder && remainder.notified);
   }
 
-  static SpringTransaction begin(PlatformTransactionManager manager, DataSource source, Runnable cacheCheck) throws SQLException {
+  static SpringTransaction begin(PlatformTransactionManager manager, DataSource source, Settings settings) throws SQLException {
     checkNoneActive();
     TransactionStatus status;
     try {
@@ -82,8 +95,12 @@ final class SpringTransaction implements LocalTransaction {
     }
     try {
       PendingCommit.detach();
+      settings.lazy.beforeConnect();
       if (TransactionSynchronizationManager.getResource(source) instanceof ConnectionHolder holder) {
-        return new SpringTransaction(manager, status, holder.getConnection(), cacheCheck); // Hibernate may connect only now
+        Connection connection = holder.getConnection(); // Hibernate may connect only now
+        SpringTransaction branch = new SpringTransaction(manager, status, connection, settings);
+        TransactionSynchronizationManager.registerSynchronization(new Marker(branch));
+        return branch;
       }
       throw new IllegalStateException(manager.getClass().getName() + " does not manage the connections of the application's DataSource");
     } catch (RuntimeException e) {
@@ -108,31 +125,50 @@ final class SpringTransaction implements LocalTransaction {
       CurrentRequest.markHandled();
     }
     checkNotRollbackOnly();
-    cacheCheck.run(); // the work may have loaded a lazy mapper, whose cache is filled in beforeCommit
-    // The manager would run these only after the prepare, when their writes could no longer be part of the branch.
+    settings.cacheCheck.run(); // the work may have loaded a lazy mapper, whose cache is filled in beforeCommit
+    // These are the steps of the manager's commit. It would take them after the prepare, when writes can no longer be part of the branch.
     Set<TransactionSynchronization> done = Collections.newSetFromMap(new IdentityHashMap<>());
     for (int known = -1; known < done.size(); ) { // a hook may register another
       known = done.size();
       TransactionSynchronizationManager.getSynchronizations().stream().filter(done::add).forEachOrdered(hook -> hook.beforeCommit(false));
     }
     TransactionSynchronizationUtils.triggerFlush();
+    takeOverHooks();
+    TransactionSynchronizationUtils.triggerBeforeCompletion();
     status.flush();
     if (HAS_HIBERNATE) {
       HibernateCompletion.run();
     }
     checkNotRollbackOnly();
 
-    List<TransactionSynchronization> hooks = TransactionSynchronizationManager.getSynchronizations();
-    for (TransactionSynchronization hook : hooks) {
-      if (!canRun && awaitsCommit(hook)) {
-        throw new IllegalStateException("an after-commit hook (" + hook.getClass().getName() + ") would never run, because the branch "
-            + "commits after this process has finished with it: use an action after the commit instead");
-      }
+    List<TransactionSynchronization> hooks = takeOverHooks(); // an entity listener may have registered more
+    if (!canRun) {
+      hooks.forEach(settings.lostHooks::check);
+      Optional.ofNullable(postCommitListener).ifPresent(settings.lostHooks::checkPostCommitListener);
     }
-    hasHooks = !hooks.isEmpty();
+    hasHooks = !hooks.isEmpty() || postCommitListener != null;
+  }
+
+  /** Replaces each hook of the application with its {@link Remainder}, and returns these hooks. */
+  private List<TransactionSynchronization> takeOverHooks() {
+    List<TransactionSynchronization> registered = TransactionSynchronizationManager.getSynchronizations();
     TransactionSynchronizationManager.clearSynchronization();
     TransactionSynchronizationManager.initSynchronization();
-    hooks.forEach(hook -> TransactionSynchronizationManager.registerSynchronization(new Remainder(hook)));
+    List<TransactionSynchronization> hooks = new ArrayList<>();
+    for (TransactionSynchronization hook : registered) {
+      if (hook instanceof Marker || hook instanceof PartialRollback) {
+        TransactionSynchronizationManager.registerSynchronization(hook);
+      } else {
+        Remainder remainder = hook instanceof Remainder earlier ? earlier : new Remainder(hook);
+        TransactionSynchronizationManager.registerSynchronization(remainder);
+        hooks.add(remainder.hook);
+      }
+    }
+    return hooks;
+  }
+
+  void awaitCommit(Class<?> listener) {
+    postCommitListener = listener;
   }
 
   private void checkNotRollbackOnly() throws SQLException {
@@ -141,18 +177,16 @@ final class SpringTransaction implements LocalTransaction {
     }
   }
 
-  private static boolean awaitsCommit(TransactionSynchronization hook) {
-    Field field = ReflectionUtils.findField(hook.getClass(), "listener", TransactionalApplicationListener.class);
-    if (field != null) { // a @TransactionalEventListener, whose phase is not exposed
-      ReflectionUtils.makeAccessible(field);
-      return ReflectionUtils.getField(field, hook) instanceof TransactionalApplicationListener<?> listener
-          && listener.getTransactionPhase() == TransactionPhase.AFTER_COMMIT;
-    }
-    // Transacted JMS sessions and RabbitMQ channels commit in the latter two methods.
-    Set<String> names = hook instanceof ResourceHolderSynchronization
-        ? Set.of("afterCommit", "processResourceAfterCommit", "afterCompletion") : Set.of("afterCommit");
-    return Stream.of(ReflectionUtils.getAllDeclaredMethods(hook.getClass())).anyMatch(method -> names.contains(method.getName())
-        && !Set.of(TransactionSynchronization.class, ResourceHolderSynchronization.class).contains(method.getDeclaringClass()));
+  @Override
+  public void onPartialRollback(Runnable listener) {
+    PartialRollback.watch(listener);
+  }
+
+  /** A violated constraint or a serialization failure would have failed the manager's commit. */
+  @Override
+  public @Nullable RuntimeException translate(SQLException error) {
+    boolean usual = !settings.wrapPrepareErrors && String.valueOf(error.getSQLState()).matches("(23|40)...");
+    return usual ? new SQLStateSQLExceptionTranslator().translate("own branch", null, error) : null;
   }
 
   @Override
@@ -171,20 +205,34 @@ final class SpringTransaction implements LocalTransaction {
     if (how == End.COMMIT) {
       manager.commit(status);
     } else if (how == End.COMMITTED) {
-      // The manager flushes once more. A write at this point would commit on its own, so it has to fail.
+      // A write at this point would commit on its own, so it has to fail.
       try (Statement statement = connection.createStatement()) {
         statement.execute(isMySql(connection) ? "START TRANSACTION READ ONLY" : "SET TRANSACTION READ ONLY");
       } finally {
-        manager.commit(status);
+        commitWithoutFlush();
       }
     } else {
       manager.rollback(status); // which also clears an open-in-view EntityManager for the next try
     }
   }
 
+  /** An entity that is dirty at every flush would fail this commit, and Hibernate would tell its listeners so. */
+  private void commitWithoutFlush() {
+    Runnable restore = HAS_HIBERNATE ? HibernateCompletion.suspendFlushing() : () -> {};
+    try {
+      manager.commit(status);
+    } finally {
+      restore.run();
+    }
+  }
+
+  /** Identifies a branch's transaction. Spring suspends it together with the transaction. */
+  private record Marker(SpringTransaction branch) implements TransactionSynchronization {}
+
   /** What is left of a hook once its {@code beforeCommit} has run. */
   private final class Remainder implements TransactionSynchronization {
     private final TransactionSynchronization hook;
+    private boolean completing;
     private boolean notified;
 
     Remainder(TransactionSynchronization hook) {
@@ -203,7 +251,10 @@ final class SpringTransaction implements LocalTransaction {
 
     @Override
     public void beforeCompletion() {
-      hook.beforeCompletion();
+      if (!completing) {
+        completing = true;
+        hook.beforeCompletion();
+      }
     }
 
     @Override
@@ -218,7 +269,7 @@ final class SpringTransaction implements LocalTransaction {
 
     @Override
     public void afterCompletion(int outcome) {
-      // After a prepare, the manager sees only an empty transaction, whose commit fails if an entity is dirty at every flush.
+      // After a prepare, the manager sees only an empty transaction, whose commit may fail without affecting the branch.
       if (ending == End.COMMITTED && !notified) {
         afterCommit();
       }

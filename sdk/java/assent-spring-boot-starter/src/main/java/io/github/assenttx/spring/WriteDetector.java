@@ -8,8 +8,6 @@ import java.sql.Statement;
 import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
 import org.springframework.jdbc.datasource.ConnectionHolder;
-import org.springframework.jdbc.datasource.LazyConnectionDataSourceProxy;
-import org.springframework.jdbc.datasource.lookup.AbstractRoutingDataSource;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /** Asks the database whether a local transaction has changed rows. It needs no privilege, and a locking read does not count. */
@@ -40,18 +38,13 @@ final class WriteDetector {
   static @Nullable WriteDetector begin() throws SQLException {
     for (var resource : TransactionSynchronizationManager.getResourceMap().entrySet()) {
       if (resource.getValue() instanceof ConnectionHolder holder) {
-        boolean counted = !(resource.getKey() instanceof DataSource source && isLazy(source))
+        // A lazy connection must stay lazy, because the application may not have chosen its database yet.
+        boolean counted = !(resource.getKey() instanceof DataSource source && LazyConnections.isLazy(source))
             && holder.getConnection().getMetaData().getDatabaseProductName().matches("MySQL.*|MariaDB.*");
         return new WriteDetector(holder, counted ? counters(holder.getConnection()) : null);
       }
     }
     return null;
-  }
-
-  /** A lazy connection must stay lazy, because the application may not have chosen its database yet. */
-  private static boolean isLazy(DataSource source) throws SQLException {
-    return source.isWrapperFor(LazyConnectionDataSourceProxy.class)
-        || SpringTransaction.HAS_HIBERNATE && HibernateConnection.isDelayed() && source.isWrapperFor(AbstractRoutingDataSource.class);
   }
 
   /** Throws if the database cannot say. The transaction can then still commit. */

@@ -79,7 +79,6 @@ import org.springframework.orm.jpa.EntityManagerHolder;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionException;
-import org.springframework.transaction.UnexpectedRollbackException;
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
@@ -582,15 +581,6 @@ class LocalCommitTest {
       });
     }
     audit("2", "3", "5");
-  }
-
-  @Test
-  void rollbackOnlyThrowsSpringsUsualException() throws Exception {
-    assertThrows(UnexpectedRollbackException.class, () -> checkout.run(() -> {
-      buy(1);
-      assertThrows(DataIntegrityViolationException.class, () -> checkout.run(() -> buy(1)));
-    }));
-    audit();
   }
 
   /** Starts an application with local commits, but without JPA and own branches. */

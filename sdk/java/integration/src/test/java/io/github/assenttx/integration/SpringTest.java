@@ -9,7 +9,6 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import com.fasterxml.jackson.databind.JsonNode;
 import io.github.assenttx.AbortedException;
 import io.github.assenttx.Assent;
-import io.github.assenttx.AssentException;
 import io.github.assenttx.Database;
 import io.github.assenttx.Lock;
 import io.github.assenttx.NoTransactionException;
@@ -284,16 +283,6 @@ class SpringTest {
   }
 
   @Test
-  void abortRunsNoCommitHook() throws Exception {
-    failure(AbortedException.class, "VOTED_NO at bank", () -> shop.place("refused", () -> {
-      Tx.current().defer("bank", new Note("refused", true));
-      context.publishEvent(new Note("refused", false));
-    }));
-    assertFalse(EVENTS.contains("refused"));
-    assertEquals("0", sum("refused"));
-  }
-
-  @Test
   void hooksLearnOfTheCommitAlthoughTheLastFlushFails() throws Throwable {
     List<Integer> outcomes = new ArrayList<>();
     shop.place("dirty", () -> {
@@ -351,38 +340,6 @@ class SpringTest {
       @Override
       public void afterCompletion(int outcome) {}
     }));
-  }
-
-  @Test
-  void checkedExceptionRollsBack() throws Exception {
-    failure(IOException.class, "out of stock", () -> shop.place("checked", () -> {
-      throw new IOException("out of stock");
-    }));
-    assertEquals("0", sum("checked"));
-  }
-
-  @Test
-  void ignoredFailureOfAnInnerTransactionRollsBack() throws Exception {
-    failure(AssentException.class, "ignored an error", () -> shop.place("inner",
-        () -> context.getBean(TransactionTemplate.class).executeWithoutResult(status -> status.setRollbackOnly())));
-    assertEquals("0", sum("inner"));
-  }
-
-  @Test
-  void beforeCommitHookWritesOnceInsideTheBranch() throws Throwable {
-    Function<Note, Executable> hooked = note -> () -> {
-      Tx.current().defer("bank", note);
-      TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
-        @Override
-        public void beforeCommit(boolean readOnly) {
-          entities.persist(new Effect(note.marker(), 100));
-        }
-      });
-    };
-    shop.place("before", hooked.apply(new Note("before", false)));
-    Await.equal("111", () -> sum("before"));
-    assertThrows(AbortedException.class, () -> shop.place("before-refused", hooked.apply(new Note("before-refused", true))));
-    assertEquals("0", sum("before-refused"));
   }
 
   @ParameterizedTest

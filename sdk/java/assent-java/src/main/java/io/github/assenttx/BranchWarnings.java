@@ -1,0 +1,25 @@
+package io.github.assenttx;
+
+import java.lang.System.Logger.Level;
+import java.util.concurrent.atomic.AtomicBoolean;
+
+/** The warnings about own branches, each of which a client logs once. */
+final class BranchWarnings {
+  private final AtomicBoolean lateLock = new AtomicBoolean();
+  private final AtomicBoolean keptStep = new AtomicBoolean();
+
+  /** See {@link Snapshot}. */
+  void lateLock(String service, String key) {
+    if (!lateLock.getAndSet(true)) {
+      Assent.LOG.log(Level.WARNING, "LATE_LOCK: an own branch locked a key after it had taken its snapshot, so it may read stale data: "
+          + "name the key in the branch's locks, or use the isolation level READ COMMITTED (service " + service + ", key " + key + ")");
+    }
+  }
+
+  void keptStep(String service) {
+    if (!keptStep.getAndSet(true)) {
+      Assent.LOG.log(Level.WARNING, "STEP_NOT_UNDONE: a savepoint or an inner transaction was rolled back, but its step at " + service
+          + " has already run, and commits with the transaction: if that step writes, let the failure end the whole transaction");
+    }
+  }
+}
