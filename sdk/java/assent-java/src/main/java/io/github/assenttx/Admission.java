@@ -59,6 +59,11 @@ final class Admission {
     }
   }
 
+  /** Returns whether a participant's branches leave one of the pool's connections free. */
+  boolean leavesConnection() {
+    return poolSize > MIN_POOL_SIZE;
+  }
+
   /** Admits a branch, and returns the task that frees its place, or null if the deadline passes first. */
   @Nullable Runnable acquire(Kind kind, Deadline deadline) {
     Thread thread = Thread.currentThread();

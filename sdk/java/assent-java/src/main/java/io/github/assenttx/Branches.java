@@ -13,6 +13,7 @@ final class Branches {
 
   private final Database database;
   private final Payloads payloads;
+  private final LockWatcher locks;
   private final VoteCache votes = new VoteCache();
 
   /** The user's code for a call. It returns one result for each payload. */
@@ -27,6 +28,7 @@ final class Branches {
   Branches(Database database, Payloads payloads) {
     this.database = database;
     this.payloads = payloads;
+    this.locks = new LockWatcher(database);
   }
 
   Participant.Response read(String function, Json request) {
@@ -82,30 +84,36 @@ final class Branches {
       return Json.object("status", 503, "body", Participant.Response.error(503, "all connections are busy").body());
     }
     Exception failure;
+    LockWatcher.Watch watch;
     try (local) {
-      Json entered = local.enter("enter", request);
+      Json entered = local.enter(database.watchesLocks() ? "enter_watched" : "enter", request);
       if (!entered.get("work").isTrue()) {
         local.commit();
         return entered;
       }
+      watch = locks.start(entered);
       try {
         Json result = entered.get("result").isNull() ? Json.NULL : Json.parse(entered.get("result").string());
-        return complete(local, key, !request.get("headers").isNull(), work.run(new Call(local, key, token, result, payloads)));
+        List<Json> results = work.run(new Call(local, key, token, result, payloads));
+        boolean empty = results.stream().allMatch(Json::isNull);
+        local.flush(!request.get("headers").isNull()); // only an action has headers
+        Json sealed = local.seal(empty ? null : Json.of(results));
+        watch.stop();
+        return complete(local, key, sealed, empty);
       } catch (Exception e) {
         failure = e;
+      } finally {
+        watch.stop();
       }
     }
-    Json reply = database.call("refuse", request, describe(failure));
+    Json reply = database.call("refuse", request, describe(failure, watch));
     if (reply.get("status").string().equals("500")) {
       Assent.LOG.log(Level.ERROR, "the work of branch " + key + " failed, and will be retried", failure);
     }
     return reply;
   }
 
-  private Json complete(LocalWork local, String key, boolean action, List<Json> results) throws SQLException {
-    boolean empty = results.stream().allMatch(Json::isNull);
-    local.flush(action);
-    Json reply = local.seal(empty ? null : Json.of(results));
+  private Json complete(LocalWork local, String key, Json reply, boolean empty) throws SQLException {
     if (reply.get("prepare").isNull()) {
       local.commit();
       return reply;
@@ -122,13 +130,16 @@ final class Branches {
     return reply;
   }
 
-  private static Json describe(Exception failure) {
+  private static Json describe(Exception failure, LockWatcher.Watch watch) {
     Refusal refusal = Sql.cause(failure, Refusal.class, any -> true);
     if (refusal != null) {
       return Json.object("reason", refusal.getMessage(), "retryable", refusal.isRetryable(), "code", refusal.refusalCode());
     }
     // The message of a batch has the statement and its parameters, which clients must not see. Its cause is the server's error.
     SQLException error = Sql.cause(failure, SQLException.class, e -> e.getSQLState() != null && !(e instanceof BatchUpdateException));
+    if (error != null && watch.caused(error)) {
+      return Json.object("sqlstate", "55P03", "message", "canceling statement due to lock timeout");
+    }
     return error == null ? Json.object() : Json.object("sqlstate", error.getSQLState(), "message", Sql.message(error));
   }
 }

@@ -32,7 +32,15 @@ interface Reserve {
 
   /** Like {@link #borrow}, but does not wait for a full pool that can be cloned. */
   static <T> T borrowUrgently(DataSource source, Use<T> use) throws SQLException {
-    return hasHikari() && ClonedPool.canClone(source) ? ClonedPool.runOnce(source, use) : borrow(source, use);
+    return canClone(source) ? ClonedPool.runOnce(source, use) : borrow(source, use);
+  }
+
+  static boolean canClone(DataSource source) {
+    try {
+      return hasHikari() && ClonedPool.canClone(source);
+    } catch (SQLException | RuntimeException e) { // a wrapper may not support the question
+      return false;
+    }
   }
 
   private static boolean hasHikari() {
