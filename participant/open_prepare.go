@@ -71,6 +71,9 @@ func (p *Participant) workOpen(ctx context.Context, c *Call, b *openBranch) (v b
 		return v, discard, err
 	}
 	commit, err := p.branches.Conclude(work, b.tx.SQL, call, p.branches.Conclusion(call, v, b.localID, true))
+	if no, refused := errors.AsType[*refusalError](err); refused { // the agent has left its last writes to that round trip
+		return no.vote(err), true, nil
+	}
 	if err == nil && commit {
 		err = b.tx.Commit(work)
 	}

@@ -1,6 +1,7 @@
 package participant
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"encoding/json"
@@ -94,7 +95,30 @@ func (p *Participant) prepareLocal(ctx context.Context, c *Call, call *backend.C
 // the work is rolled back but has a vote, such as a no, workOrRefuse stores the vote separately.
 func (p *Participant) workOrRefuse(ctx context.Context, c *Call, call *backend.Call) (v backend.Vote, err error) {
 	t := p.tableOf(c)
-	var discard bool
+	discard, err := false, backend.ErrNotOpened
+	if opening := t.NewOpening(call); opening != nil {
+		v, discard, err = p.workWithOpening(ctx, c, call, opening)
+	}
+	if errors.Is(err, backend.ErrNotOpened) {
+		v, discard, err = p.enterAndWork(ctx, c, call)
+	}
+	if err != nil && !errors.Is(err, store.ErrBranchBusy) {
+		if later := t.Postpone(ctx, call, err); later != nil {
+			return v, later
+		}
+		if no, isVote := t.refusalOf(err); isVote {
+			return t.Record(ctx, call.WithVerdict(no))
+		}
+	}
+	if err != nil || !discard {
+		return v, err
+	}
+	return t.Record(ctx, call.WithVerdict(v))
+}
+
+// enterAndWork is the local transaction of workOrRefuse. The results have the same meaning as those of Participant.vote.
+func (p *Participant) enterAndWork(ctx context.Context, c *Call, call *backend.Call) (v backend.Vote, discard bool, err error) {
+	t := p.tableOf(c)
 	err = t.DB.Transact(ctx, t.WorkPolicy(call), func(tx *sql.Tx) (bool, error) {
 		step, err := t.Enter(ctx, tx, call)
 		if err != nil || !step.Work {
@@ -110,18 +134,24 @@ func (p *Participant) workOrRefuse(ctx context.Context, c *Call, call *backend.C
 		}
 		return t.Conclude(ctx, tx, call, t.Conclusion(call, v, step.LocalID, false))
 	})
-	if err != nil && !errors.Is(err, store.ErrBranchBusy) {
-		if later := t.Postpone(ctx, call, err); later != nil {
-			return v, later
+	return v, discard, err
+}
+
+// workWithOpening is like enterAndWork, but claims the branch's row in the work's first round trip.
+func (p *Participant) workWithOpening(
+	ctx context.Context, c *Call, call *backend.Call, opening *backend.Opening,
+) (v backend.Vote, discard bool, err error) {
+	t := p.tableOf(c)
+	err = t.DB.Transact(ctx, opening.Policy, func(tx *sql.Tx) (_ bool, err error) {
+		v, discard, err = p.vote(ctx, tx, c, call)
+		claim, notOpened := opening.Claim(ctx, tx)
+		call.Durable = claim.Durable
+		if err = cmp.Or(notOpened, err); err != nil || discard {
+			return false, err
 		}
-		if no, isVote := t.refusalOf(err); isVote {
-			return t.Record(ctx, call.WithVerdict(no))
-		}
-	}
-	if err != nil || !discard {
-		return v, err
-	}
-	return t.Record(ctx, call.WithVerdict(v))
+		return t.Conclude(ctx, tx, call, t.Conclusion(call, v, claim.LocalID, false))
+	})
+	return v, discard, err
 }
 
 // vote runs the service's Prepare. If discard is set, the caller must roll the work back and then record the vote.

@@ -76,7 +76,16 @@ func TestAgentSuiteOnASharedServer(t *testing.T) {
 		"hidden functions keep checks deferred":              hiddenFunctionsKeepChecksDeferred,
 		"the fast path takes JSON lists":                     fastPathTakesJSONLists,
 
-		"open branches take few round trips":       openBranchesTakeFewRoundTrips,
+		"a batch reports its first failure":            batchReportsItsFirstFailure,
+		"a batch has the limits on results":            batchHasTheLimitsOnResults,
+		"last writes are refused at their position":    lastWritesAreRefusedAtTheirPosition,
+		"lists follow a changed column":                listsFollowAChangedColumn,
+		"an opening skips the work of an ended branch": openingSkipsTheWorkOfAnEndedBranch,
+		"one-shot branches keep their level":           oneShotBranchesKeepTheirLevel,
+		"a failed savepoint loses the branch":          failedSavepointLosesTheBranch,
+		"tables without a replica identity":            tablesWithoutAReplicaIdentity,
+
+		"branches take few round trips":            branchesTakeFewRoundTrips,
 		"open branches keep plans unless pooled":   openBranchesKeepPlansUnlessPooled,
 		"open branches survive lost statements":    openBranchesSurviveLostStatements,
 		"open branches survive a lost response":    openBranchesSurviveLostResponse,

@@ -130,8 +130,10 @@ func exampleReset(ctx context.Context, tx *sql.Tx) (reset string, err error) {
 
 // runExample runs statements that have passed the check.
 func runExample(ctx context.Context, tx *sql.Tx, op *sqlagent.Operation) error {
-	_, err := new(worker).run(ctx, tx, []*sqlagent.Operation{op}, 0)
-	return err
+	return withConn(ctx, tx, func(ctx context.Context, conn *pgx.Conn) error {
+		_, err := (&executor{conn: conn, lists: new(listTypes)}).run(ctx, []*sqlagent.Operation{op}, 0, 0)
+		return err
+	})
 }
 
 // OperationsAccepted is part of a node's rollout gate.

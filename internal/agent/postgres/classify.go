@@ -80,6 +80,8 @@ func setsForSession(code string) bool {
 	return false
 }
 
+func callsSetConfig(sql string) bool { return mayAffectSession(sql) && hasWord(sql, "SET_CONFIG") }
+
 // mayAffectSession is a cheap filter for sessionEffect. It reports whether sql contains "pg_" or "set_".
 func mayAffectSession(sql string) bool {
 	for at := 0; ; at++ {

@@ -18,6 +18,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/agent/sqlagent"
 	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
@@ -78,7 +79,7 @@ operations:
 	a.mustExecute(t, executeCall(id, debit), `{"statements":[{"row_count":1}]}`)
 	writeOperations(t, path, fmt.Sprintf(file, "SELECT $1::int + $2::int"))
 	testkit.Eventually(t, func() error {
-		if op, err := decode(t.Context(), a.catalog, "", []byte(debit), 0); err != nil || !onlyQueries(op) {
+		if op, err := decode(t.Context(), a.catalog, "", []byte(debit), 0); err != nil || !allQueries([]*sqlagent.Operation{op}) {
 			return errors.Join(errors.New("the file was not reloaded"), err)
 		}
 		return nil

@@ -43,9 +43,11 @@ func checkText(s *sqlagent.Statement) error {
 	return nil
 }
 
-// onlyQueries reports whether all statements of an operation appear to be read-only.
-func onlyQueries(op *sqlagent.Operation) bool {
-	return !slices.ContainsFunc(op.Statements, func(s sqlagent.Statement) bool { return !looksLikeQuery(s.SQL) })
+// allQueries reports whether all statements of the operations appear to be read-only.
+func allQueries(operations []*sqlagent.Operation) bool {
+	return !slices.ContainsFunc(operations, func(op *sqlagent.Operation) bool {
+		return slices.ContainsFunc(op.Statements, func(s sqlagent.Statement) bool { return !looksLikeQuery(s.SQL) })
+	})
 }
 
 // argument converts a JSON value to a parameter in text format, whose type the server infers. A nil result

@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"fmt"
@@ -29,10 +30,12 @@ const (
 )
 
 // pipeline implements agentlink.Pipeline.
-func pipeline(ctx context.Context, tx *sql.Tx, commands ...agentlink.Command) ([]agentlink.Response, error) {
-	var responses []agentlink.Response
-	err := onCleanSession(ctx, tx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+func pipeline(ctx context.Context, tx *sql.Tx, commands ...agentlink.Command) (responses []agentlink.Response, err error) {
+	err = withConn(ctx, tx, func(ctx context.Context, conn *pgx.Conn) (err error) {
 		pg := conn.PgConn()
+		if q := &stateOf(pg).queue; len(commands) > 0 && commands[0].Leads {
+			q.commands, commands = slices.Insert(q.commands, 0, queuedCommand{Command: commands[0]}), commands[1:]
+		}
 		first := newPipelineTrip(pg)
 		defer first.free()
 		leading := slices.IndexFunc(commands, first.keeps)
@@ -42,35 +45,38 @@ func pipeline(ctx context.Context, tx *sql.Tx, commands ...agentlink.Command) ([
 		first.queue(commands[:leading])
 		first.probe(commands[leading:])
 		first.queue(commands[leading:])
-		responses, err = first.send(ctx)
-		if probeFailed := first.done == leading+1 && len(responses) == leading; !probeFailed || sqlState(err) != unknownStatement {
+		responses, err = first.collect(ctx)
+		probeFailed := first.done == len(first.queued)+leading+1 && len(responses) == leading
+		if !probeFailed || sqlState(err) != unknownStatement {
 			return err
 		}
 		second := newPipelineTrip(pg)
 		defer second.free()
 		second.recoverFromProbe()
 		second.queue(commands[leading:])
-		rest, err := second.send(ctx)
+		rest, err := second.collect(ctx)
 		responses = append(responses, rest...)
 		return err
 	})
-	if err != nil && ctx.Err() != nil {
-		err = fmt.Errorf("%w: %w", ctx.Err(), err)
-	}
 	return responses, err
 }
 
-// pipelineTrip is one round trip of a pipeline.
+// pipelineTrip is a round trip that begins with the connection's queue.
 type pipelineTrip struct {
 	*roundTrip
 	pg      *pgconn.PgConn
 	pooled  bool
+	queued  []queuedCommand
 	parsed  map[string]string // what the round trip adds to sessionState.statements
-	reports []bool            // for each queued statement, whether the caller gets its response
+	reports []bool            // for each statement after the queued ones, whether the caller gets its response
+
+	explain func(error) error // ends the round trip's use of its context, and converts its error
 }
 
 func newPipelineTrip(pg *pgconn.PgConn) *pipelineTrip {
-	return &pipelineTrip{roundTrip: newTrip(), pg: pg, pooled: stateOf(pg).throughPooler, parsed: map[string]string{}}
+	t := &pipelineTrip{roundTrip: newTrip(), pg: pg, pooled: stateOf(pg).throughPooler, parsed: map[string]string{}}
+	t.takeQueue()
+	return t
 }
 
 func (t *pipelineTrip) keeps(c agentlink.Command) bool { return c.KeepPlan && !t.pooled }
@@ -79,25 +85,30 @@ func (t *pipelineTrip) keeps(c agentlink.Command) bool { return c.KeepPlan && !t
 // fail on a statement that a failed pipeline has left behind.
 func pipelineKey(c agentlink.Command) string { return "pipeline " + c.SQL }
 
-// queue adds commands. Unlike preparedName, it parses a new statement only when the statement's turn comes, because the earlier
-// commands may restore the role and the search path.
+// queue adds commands whose responses the caller gets.
 func (t *pipelineTrip) queue(commands []agentlink.Command) {
 	for _, c := range commands {
 		t.reports = append(t.reports, true)
-		if !t.keeps(c) {
-			t.unnamed(&c.Statement)
-			continue
-		}
-		key := pipelineKey(c)
-		name, known := stateOf(t.pg).statements[key]
-		if !known {
-			name = statementName(key)
-			t.parsed[key] = name
-			t.closeStatement(name) // a pipeline that failed may have parsed it
-			t.put(&pgproto3.Parse{Name: name, Query: c.SQL})
-		}
-		t.prepared(name, c.Params)
+		t.command(c)
 	}
+}
+
+// command adds a command. Unlike preparedName, it parses a new statement only when the statement's turn comes, because the
+// earlier commands may restore the role and the search path.
+func (t *pipelineTrip) command(c agentlink.Command) {
+	if !t.keeps(c) {
+		t.unnamed(&c.Statement)
+		return
+	}
+	key := pipelineKey(c)
+	name, known := stateOf(t.pg).statements[key]
+	if !known {
+		name = statementName(key)
+		t.parsed[key] = name
+		t.closeStatement(name) // a pipeline that failed may have parsed it
+		t.put(&pgproto3.Parse{Name: name, Query: c.SQL})
+	}
+	t.prepared(name, c.Params)
 }
 
 // probe queues the test whether the session still has the statements of the commands.
@@ -136,27 +147,58 @@ func (t *pipelineTrip) closeStatement(name string) {
 	t.put(&pgproto3.Close{ObjectType: 'S', Name: name})
 }
 
-func (t *pipelineTrip) send(ctx context.Context) (responses []agentlink.Response, err error) {
-	var row []string
-	t.onRow = func(values [][]byte) {
-		row = make([]string, len(values))
-		for i, value := range values {
-			row[i] = string(value)
-		}
-	}
-	t.onDone = func(tag string) {
-		if t.reports[t.done-1] {
-			responses = append(responses, agentlink.Response{Tag: tag, Row: row})
-		}
-		row = nil
-	}
+// send starts the round trip, and reads the responses to the queued commands. The caller may then read further responses with
+// next, and must call finish. If the queue has failed before, send sends nothing.
+func (t *pipelineTrip) send(ctx context.Context) {
 	t.end()
-	run := t.run
-	if t.pooled { // closing the connection would not stop a deferred trigger
-		run = t.runOrCancel
+	connected, end := ctx, func(err error) error { return err }
+	if t.pooled { // closing the connection would not stop the statement
+		connected, end = cancelOnServer(ctx, t.pg)
 	}
-	if _, err = run(ctx, t.pg); err == nil {
+	q := &stateOf(t.pg).queue
+	t.explain = func(err error) error {
+		if err = cmp.Or(q.failure, end(err)); err != nil && ctx.Err() != nil {
+			return fmt.Errorf("%w: %w", ctx.Err(), err)
+		}
+		return err
+	}
+	t.err = cmp.Or(q.failure, t.err)
+	t.start(connected, t.pg)
+	if q.failure == nil {
+		t.readQueued()
+	}
+}
+
+// finish ends the round trip, and returns its error.
+func (t *pipelineTrip) finish() error {
+	t.onRow, t.onDescription = nil, nil
+	err := t.explain(t.drain())
+	if err == nil {
 		maps.Copy(stateOf(t.pg).statements, t.parsed)
 	}
-	return responses, err
+	return err
+}
+
+// response is like next, but also returns the response.
+func (t *pipelineTrip) response() (r agentlink.Response, ok bool) {
+	t.onRow = func(values [][]byte) {
+		r.Row = make([]string, len(values))
+		for i, value := range values {
+			r.Row[i] = string(value)
+		}
+	}
+	ok = t.next()
+	r.Tag = t.tag
+	return r, ok
+}
+
+// collect runs the whole round trip, and returns the responses to the commands that were added with queue.
+func (t *pipelineTrip) collect(ctx context.Context) (responses []agentlink.Response, err error) {
+	t.send(ctx)
+	for _, reported := range t.reports {
+		if r, ok := t.response(); ok && reported {
+			responses = append(responses, r)
+		}
+	}
+	return responses, t.finish()
 }

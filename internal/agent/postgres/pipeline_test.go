@@ -31,7 +31,7 @@ func (b *fixture) through(address, dsn string) string {
 
 const balance1 = `SELECT balance FROM account WHERE id = 1`
 
-func openBranchesTakeFewRoundTrips(t *testing.T, b *fixture) {
+func branchesTakeFewRoundTrips(t *testing.T, b *fixture) {
 	var requests atomic.Int64
 	counter := proxytest.New(t, b.address())
 	counter.SetFilter(func(toServer bool, _ []byte) proxytest.Verdict {
@@ -40,25 +40,44 @@ func openBranchesTakeFewRoundTrips(t *testing.T, b *fixture) {
 		}
 		return proxytest.Forward
 	})
-	a := start(t, b.through(counter.Address, b.database(t)), twoSessions)
-	// BEGIN, the claim, the conclusion, the session's reset and the commit.
-	const fixed = 5
-	for name, c := range map[string]struct {
-		now      int
-		payloads []string
-	}{
-		"a write":             {1, []string{op(take5)}},
-		"a query and a write": {1, []string{op(read1), op(take5)}},
-	} {
-		fewest := int64(math.MaxInt64)
-		for range 8 { // some runs also connect, prepare a statement, or overlap with background work
-			before := requests.Load()
-			a.runBranch(t, c.now, "yes", c.payloads...)
-			waitForIdlePool(t, a)
-			fewest = min(fewest, requests.Load()-before)
-		}
-		if want := int64(fixed + len(c.payloads)); fewest != want {
-			t.Errorf("%s: %d round trips, want %d", name, fewest, want)
+	const (
+		fixed     = 3 // the conclusion, the session's reset and the commit
+		unchecked = `{"sql":"UPDATE account SET note = 'x' WHERE id = 2"}`
+		castList  = `{"sql":"UPDATE account SET note = 'x' WHERE id = ANY ($1::int[])","args":[[2,3]]}`
+		bareList  = `{"sql":"SELECT id FROM account WHERE id = ANY ($1)","args":[[2,3]]}`
+	)
+	for _, schema := range []string{`SELECT`, swallowing} {
+		dsn := b.database(t)
+		mustExec(t, open(t, dsn), schema+`; UPDATE account SET balance = 10000`)
+		a := start(t, b.through(counter.Address, dsn), twoSessions)
+		for name, c := range map[string]struct {
+			now      int
+			payloads []string
+			batches  int64
+		}{
+			"an immediate write":              {1, []string{op(take5)}, 1},
+			"several immediate statements":    {1, []string{op(read1, take5, bareList)}, 1},
+			"two executes":                    {2, []string{op(read1), op(take5)}, 2},
+			"last writes":                     {1, []string{op(read1), op(unchecked), op(castList)}, 1},
+			"a last write with expect":        {1, []string{op(read1), op(take5)}, 2},
+			"a one-shot branch with rows":     {0, []string{op(read1, bareList), op(take5)}, 1},
+			"a setting ends its batch":        {0, []string{op(`{"sql":"SELECT set_config('app.tenant', '7', true)"}`, read1, take5)}, 2},
+			"the fast path takes a cast list": {0, []string{op(take5, castList)}, 0},
+		} {
+			fewest := int64(math.MaxInt64)
+			for range 8 { // some runs also connect, prepare a statement, or overlap with background work
+				before := requests.Load()
+				a.runBranch(t, c.now, "yes", c.payloads...)
+				waitForIdlePool(t, a)
+				fewest = min(fewest, requests.Load()-before)
+			}
+			want := fixed + c.batches
+			if c.batches == 0 && schema != swallowing { // without functions, the fast path needs no reset
+				want--
+			}
+			if fewest != want {
+				t.Errorf("%s, after %.20q: %d round trips, want %d", name, schema, fewest, want)
+			}
 		}
 	}
 }

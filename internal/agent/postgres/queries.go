@@ -41,23 +41,23 @@ const wroteNothing = `WITH held AS (SELECT * FROM pg_catalog.pg_lock_status() WH
 	FROM held`
 
 // watchQueries must precede a branch's next operations. first says whether they are its first, and queries whether they
-// look like queries. watchQueries returns the statements for savepoints that must run before those operations. It also
+// look like queries. watchQueries queues the statements for savepoints that must run before those operations. It also
 // reports whether the branch has had only queries so far, including those operations.
-func watchQueries(ctx context.Context, tx *sql.Tx, first, queries bool) (savepoints []string, only bool, err error) {
-	err = onCleanSession(ctx, tx, func(_ context.Context, conn *pgx.Conn) error {
+func watchQueries(ctx context.Context, tx *sql.Tx, first, queries bool) (only bool, err error) {
+	err = withConn(ctx, tx, func(_ context.Context, conn *pgx.Conn) error {
 		state := stateOf(conn.PgConn())
 		querying := state.queryingTx == tx
 		switch only = queries && (first || querying); {
 		case only && first:
 			state.queryingTx = tx
-			savepoints = []string{beginQueries}
+			state.queue.addTexts(beginQueries)
 		case !only && querying:
 			state.queryingTx = nil
-			savepoints = []string{keepQueries}
+			state.queue.addTexts(keepQueries)
 		}
 		return nil
 	})
-	return savepoints, only, err
+	return only, err
 }
 
 // endQueries ends the savepoints of a branch that has had only queries, and reports whether they have written nothing.

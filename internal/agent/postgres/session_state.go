@@ -17,6 +17,7 @@ type sessionState struct {
 	throughPooler bool           // the server session may change between transactions, so it cannot keep prepared statements
 	shared        *sharedSession // nil on a direct connection
 
+	queue      commandQueue     // of the current transaction
 	needsReset bool             // the session has run client statements since resetSession
 	queryingTx *sql.Tx          // the session's transaction, as long as all its statements look like queries
 	watch      *pghandler.Watch // outlasts its transaction, and must stop before the session is reused; usually nil

@@ -9,6 +9,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/assent-tx/assent/internal/sdk/agentlink"
 )
 
 // Behind a pooler, a server session belongs to the agent for one transaction only. The pooler configures it with SET, so
@@ -90,8 +92,23 @@ func (s *sharedSession) readSettings(ctx context.Context, pg *pgconn.PgConn, pre
 		return "", fmt.Errorf("read the session's settings: %w", err)
 	}
 	row := results[len(results)-1].Rows[0]
-	s.tx, s.restoreWatched, s.restoreAll = nil, fmt.Sprintf(restoreSettings, row[0]), fmt.Sprintf(restoreSettings, row[1])
+	s.remember(nil, string(row[0]), string(row[1]))
 	return s.restoreAll, nil
+}
+
+// remember takes the results of the query readSettings.
+func (s *sharedSession) remember(tx *sql.Tx, watched, all string) {
+	s.tx, s.restoreWatched, s.restoreAll = tx, fmt.Sprintf(restoreSettings, watched), fmt.Sprintf(restoreSettings, all)
+}
+
+// noteSettingsSoon is like noteSettings, but reads only the watched settings, in the next round trip.
+func noteSettingsSoon(tx *sql.Tx, state *sessionState) {
+	if s := state.shared; s != nil && s.tx != tx {
+		state.queue.add(agentlink.Command{
+			Statement: agentlink.Statement{SQL: fmt.Sprintf(readSettings, s.watched(), false)},
+			Then:      func(r agentlink.Response) { s.remember(tx, r.Row[0], r.Row[1]) },
+		})
+	}
 }
 
 // noteSettings reads the settings of a shared session, unless tx has done so already.
@@ -120,10 +137,13 @@ func restoreBeforeEnd(tx *sql.Tx, pg *pgconn.PgConn) string {
 // clients as soon as the transaction ends. Only a branch that commits in one phase can have temporary objects, because
 // the server does not prepare a transaction that has used any.
 func cleanSharedSession(ctx context.Context, tx *sql.Tx, onePhase bool) error {
-	return onCleanSession(ctx, tx, func(ctx context.Context, conn *pgx.Conn) error {
+	return withConn(ctx, tx, func(ctx context.Context, conn *pgx.Conn) error {
 		pg := conn.PgConn()
 		if stateOf(pg).shared == nil {
 			return nil
+		}
+		if err := flush(ctx, pg); err != nil {
+			return err
 		}
 		statements := checkConstraints
 		if onePhase {

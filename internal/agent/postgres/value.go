@@ -95,47 +95,80 @@ func hexBytes(v []byte) string {
 // parameter has an array type, and otherwise stays JSON. Only the server knows the parameter's type, so the server
 // is queried if kinds is nil.
 func arguments(ctx context.Context, conn *pgx.Conn, s *sqlagent.Statement, kinds []uint32) ([][]byte, error) {
-	values := make([][]byte, len(s.Args))
-	for i, raw := range s.Args {
-		var err error
-		if values[i], err = argument(raw); err != nil {
-			return nil, sqlagent.Reject(sqlagent.ClassPayload, "args[%d]: %v", i, err)
-		}
-		if raw[0] != '[' {
-			continue
-		}
+	return encodeArguments(s, func(i int) (listForm, error) {
 		if kinds == nil {
 			description, err := conn.PgConn().Prepare(ctx, "", s.SQL, nil)
 			if err != nil {
-				return nil, err
+				return asJSON, err
 			}
 			kinds = description.ParamOIDs
 		}
 		if i >= len(kinds) {
-			continue // too many arguments; the server will report that
+			return asJSON, nil // too many arguments; the server will report that
 		}
-		array, ofJSON, err := arrayType(ctx, conn, kinds[i])
-		if err != nil {
-			return nil, err
-		}
-		if array {
-			if values[i], err = appendArray(nil, raw, ofJSON); err != nil {
-				return nil, sqlagent.Reject(sqlagent.ClassPayload, "args[%d]: %v", i, err)
+		return formOfType(ctx, conn, kinds[i])
+	})
+}
+
+// listForm is how a parameter takes a JSON array.
+type listForm int
+
+const (
+	asJSON listForm = iota
+	asArray
+	asArrayOfJSON
+)
+
+// encodeArguments calls formOf with the index of each argument that is a JSON array.
+func encodeArguments(s *sqlagent.Statement, formOf func(i int) (listForm, error)) ([][]byte, error) {
+	values := make([][]byte, len(s.Args))
+	for i, raw := range s.Args {
+		var err error
+		form := asJSON
+		if isList(raw) {
+			if form, err = formOf(i); err != nil {
+				return nil, err
 			}
+		}
+		if form == asJSON {
+			values[i], err = argument(raw)
+		} else {
+			values[i], err = appendArray(nil, raw, form == asArrayOfJSON)
+		}
+		if err != nil {
+			return nil, sqlagent.Reject(sqlagent.ClassPayload, "args[%d]: %v", i, err)
 		}
 	}
 	return values, nil
 }
 
-// arrayType reports whether a type is an array type, and whether its elements are JSON.
-func arrayType(ctx context.Context, conn *pgx.Conn, kind uint32) (array, ofJSON bool, err error) {
-	if known, ok := conn.TypeMap().TypeForOID(kind); ok {
-		codec, array := known.Codec.(*pgtype.ArrayCodec)
-		return array, array && isJSON(codec.ElementType.OID), nil
+func isList(raw json.RawMessage) bool { return raw[0] == '[' }
+
+// formOfType queries the server unless the type is built in.
+func formOfType(ctx context.Context, conn *pgx.Conn, kind uint32) (listForm, error) {
+	if form, ok := formOfBuiltIn(conn, kind); ok {
+		return form, nil
 	}
 	found := conn.PgConn().ExecParams(ctx, `SELECT FROM pg_catalog.pg_type WHERE oid = $1 AND typcategory = 'A'`,
 		[][]byte{strconv.AppendUint(nil, uint64(kind), 10)}, nil, nil, nil).Read()
-	return len(found.Rows) > 0, false, found.Err
+	if len(found.Rows) > 0 {
+		return asArray, found.Err
+	}
+	return asJSON, found.Err
+}
+
+func formOfBuiltIn(conn *pgx.Conn, kind uint32) (form listForm, ok bool) {
+	known, ok := conn.TypeMap().TypeForOID(kind)
+	if !ok {
+		return asJSON, false
+	}
+	switch codec, isArray := known.Codec.(*pgtype.ArrayCodec); {
+	case !isArray:
+		return asJSON, true
+	case isJSON(codec.ElementType.OID):
+		return asArrayOfJSON, true
+	}
+	return asArray, true
 }
 
 func isJSON(kind uint32) bool { return kind == pgtype.JSONOID || kind == pgtype.JSONBOID }

@@ -31,7 +31,10 @@ func (db *DB) idleLimit(ctx context.Context) time.Duration {
 }
 
 // configure sets the idle limit of tx, and evaluates the guards.
-func (db *DB) configure(ctx context.Context, tx *sql.Tx, limit time.Duration) error {
+func (db *DB) configure(ctx context.Context, policy Policy, tx *sql.Tx, limit time.Duration) error {
+	if policy.Configure != nil {
+		return policy.Configure(ctx, tx, min(limit, maxIdleLimit))
+	}
 	if limit == 0 || db.Dialect.LimitIdle == nil { // only an inbox has no limit, and it has no guards either
 		return nil
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/backoff"
+	"github.com/assent-tx/assent/internal/sdk/agentlink"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 	"github.com/assent-tx/assent/participant/internal/store"
 )
@@ -30,7 +31,7 @@ func (db *DB) Retry(ctx context.Context, maxAttempts int, f func() error) error 
 			return nil
 		case db.Dialect.LockTimeout(err) && !errors.Is(err, protocol.ErrOverloaded):
 			return fmt.Errorf("%w: a lock was not granted in time: %w", protocol.ErrOverloaded, err)
-		case !db.Dialect.Retryable(err) && !errors.Is(err, store.ErrRaced):
+		case !db.Dialect.Retryable(err) && !errors.Is(err, store.ErrRaced) && !errors.Is(err, agentlink.ErrRunAgain):
 			return err
 		case attempt == maxAttempts:
 			return fmt.Errorf("%w: the database was busy %d times: %w", protocol.ErrOverloaded, attempt, err)

@@ -83,7 +83,7 @@ func (d driver) ShieldWork(ctx context.Context, tx *sql.Tx, work func() error) e
 	}
 	timeout := d.B.Timeouts.Lock
 	if !d.handlers.none() {
-		if _, err := tx.ExecContext(ctx, d.lift(tx)); err != nil {
+		if err := d.B.ExecSoon(ctx, tx, d.lift(tx)); err != nil {
 			return err
 		}
 		return d.watched(tx, work)
@@ -149,12 +149,16 @@ func (d driver) shield(tx *sql.Tx, send func(handlers bool) error) error {
 	return d.watched(tx, func() error { return send(true) })
 }
 
-// shieldCommands adds what shield requires to the commands of a pipeline.
+// shieldCommands adds what shield requires to the commands of a pipeline. That also covers the work that is still queued.
 func (d driver) shieldCommands(tx *sql.Tx, handlers bool, commands ...agentlink.Command) []agentlink.Command {
+	first := once(pghandler.NoteTime)
 	if handlers {
-		return slices.Insert(commands, 0, once(d.lift(tx)))
+		first = once(d.lift(tx))
+	} else {
+		commands = append(commands, kept(pghandler.Check(pghandler.SinceNoted, d.B.Timeouts.Lock)))
 	}
-	return append(slices.Insert(commands, 0, once(pghandler.NoteTime)), kept(pghandler.Check(pghandler.SinceNoted, d.B.Timeouts.Lock)))
+	first.Leads = true
+	return slices.Insert(commands, 0, first)
 }
 
 // shieldStatements adds what shield requires to statements that are sent in one string.

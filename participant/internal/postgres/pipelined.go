@@ -12,12 +12,17 @@ import (
 	"github.com/assent-tx/assent/participant/internal/store"
 )
 
-// Planning the statements around an open branch costs the server more than the work of most branches. The agent
-// therefore sends them through its agentlink.Pipeline, which keeps their plans:
+// Planning the statements around a branch costs the server more than the work of most branches. The agent therefore sends
+// them as agentlink.Commands, which keep their plans:
 //
-//	BEGIN   ConfigureAndClaim   (the work)   concludeOpen
+//	BEGIN   OpeningCommands   (the work)   concludeInPipeline
+//
+// If the opening of an open branch fails, ConfigureAndClaim takes its place.
 
-var _ backend.PipelinedClaimer = (*preparedDriver)(nil)
+var (
+	_ backend.PipelinedClaimer = (*preparedDriver)(nil)
+	_ backend.Opener           = (*preparedDriver)(nil)
+)
 
 func kept(query string, args ...any) agentlink.Command {
 	return agentlink.Command{Statement: bind(query, args...), KeepPlan: true}
@@ -25,6 +30,48 @@ func kept(query string, args ...any) agentlink.Command {
 
 func once(query string) agentlink.Command {
 	return agentlink.Command{Statement: agentlink.Statement{SQL: query}}
+}
+
+// opening has the statements of OpeningCommands.
+type opening struct {
+	insert string
+	// These take the idle limit, and then the parameters of ScriptGuard.
+	configure, configureWithSnapshot string
+}
+
+func newOpening(b *backend.Backend) opening {
+	configure := func(level sql.IsolationLevel) string {
+		guard, probe := ScriptGuard(1, level)
+		if probe != "" {
+			probe = "WITH " + probe + " "
+		}
+		return probe + limitIdleTo("$1::bigint") + ", 1 / (" + guard + ")::int FROM " + setTimeouts(b.Timeouts)
+	}
+	// The insert has no ON CONFLICT, so that it fails if the branch has a row. The guards run under its short lock timeout. They
+	// may change synchronous_commit, so they precede noStandbyCondition.
+	return opening{
+		insert: numbered(insertFrom) + setLockTimeout(min(b.Timeouts.Lock, duplicateWait)) + rememberRole +
+			` RETURNING ` + quickGuards(b) + `, pg_current_xact_id()::xid::text, ` + noStandbyCondition,
+		configure: configure(sql.LevelReadCommitted), configureWithSnapshot: configure(sql.LevelRepeatableRead),
+	}
+}
+
+// OpeningCommands implements backend.Opener.
+func (d *preparedDriver) OpeningCommands(
+	c *backend.Call, level sql.IsolationLevel, idle time.Duration, opened func(backend.Claim),
+) []agentlink.Command {
+	var claim backend.Claim
+	insert := agentlink.Command{Statement: d.bindInsert(d.opening.insert, c), KeepPlan: true, Then: func(r agentlink.Response) {
+		last := r.Row[len(r.Row)-2:]
+		claim = backend.Claim{Inserted: true, LocalID: last[0], Durable: last[1] == "t"}
+	}}
+	text := d.opening.configure
+	if level > sql.LevelReadCommitted {
+		text = d.opening.configureWithSnapshot
+	}
+	configure := kept(text, idle.Milliseconds(), int64(c.Home.Shards), int64(c.Home.Shard), c.Transaction, d.B.Scope(c))
+	configure.Then = func(agentlink.Response) { opened(claim) }
+	return []agentlink.Command{insert, configure}
 }
 
 // ConfigureAndClaim implements backend.PipelinedClaimer.
@@ -51,27 +98,34 @@ func (d *preparedDriver) ConfigureAndClaim(ctx context.Context, tx *sql.Tx, c *b
 	}, nil
 }
 
-// concludeOpen is Conclude for an open branch of the agent. It needs no query after PREPARE TRANSACTION, because the
+// concludeInPipeline is Conclude for a branch of the agent. It needs no query after PREPARE TRANSACTION, because the
 // command tag shows whether the transaction was prepared.
-func (d *preparedDriver) concludeOpen(ctx context.Context, tx *sql.Tx, c *backend.Call, end backend.Conclusion, handlers bool) error {
-	columns, err := end.Row.Columns(store.BytesOrNull)
-	if err != nil {
-		return err
+func (d *preparedDriver) concludeInPipeline(ctx context.Context, tx *sql.Tx, c *backend.Call, end backend.Conclusion, handlers bool) error {
+	commands := d.shieldCommands(tx, handlers, once(runDeferred), once(useSafePath), kept(resumeControl("$1", c, end), end.LocalID))
+	if end.Open {
+		commands = append(commands, kept(failIfMadeReadOnly))
 	}
-	commands := append(d.shieldCommands(tx, handlers, once(runDeferred), once(useSafePath), kept(resumeControl("$1", c, end), end.LocalID)),
-		kept(failIfMadeReadOnly),
-		kept(preferIndexes),
-		kept(numbered(d.settle), append(columns, c.Transaction, c.Branch)...))
+	if end.Changed {
+		columns, err := end.Row.Columns(store.BytesOrNull)
+		if err != nil {
+			return err
+		}
+		commands = append(commands, kept(preferIndexes), kept(numbered(d.settle), append(columns, c.Transaction, c.Branch)...))
+	}
 	gid := gidOf(c)
 	if end.Prepares {
 		commands = append(commands, once(`PREPARE TRANSACTION '`+gid+`'`))
 	}
-	switch responses, err := d.B.Pipeline(ctx, tx, commands...); {
+	responses, err := d.B.Pipeline(ctx, tx, commands...)
+	_, ofWork := errors.AsType[*agentlink.QueuedError](err)
+	switch {
+	case ofWork: // the last writes have shared the round trip
+		return err
 	case err != nil:
 		return &prepareError{Err: err}
 	case !end.Prepares:
 		return nil
-	case responses[len(commands)-1].Tag != "PREPARE TRANSACTION":
+	case responses[len(responses)-1].Tag != "PREPARE TRANSACTION":
 		return errors.New("the transaction was not prepared")
 	}
 	d.held.Add(c.BranchKey, gid, end.Row.Results)

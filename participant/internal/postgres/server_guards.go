@@ -52,12 +52,15 @@ func hasIdentity(b *backend.Backend) string {
 	return inlineArgs(`(SELECT forgotten = ? FROM assent_watermark WHERE shards = ? AND shard = 0)`, b.Identity, store.IdentityRow)
 }
 
-// branchesGuard is the completeGuard for branches and actions. It also accepts tables that were only emptied.
-func branchesGuard(b *backend.Backend) string {
+// branchesGuard is the completeGuard for branches and actions.
+func branchesGuard(b *backend.Backend) string { return completeGuard(isLoaded(b), ownTables...) }
+
+// isLoaded returns an SQL condition that holds if the tables have the participant's identity, or were only emptied.
+func isLoaded(b *backend.Backend) string {
 	if b.AllowRecreatedTables {
-		return completeGuard(`TRUE`, ownTables...)
+		return `TRUE`
 	}
-	return completeGuard(`coalesce(`+hasIdentity(b)+`, `+inlineArgs(creation+` = ?`, b.Creation)+`)`, ownTables...)
+	return `coalesce(` + hasIdentity(b) + `, ` + inlineArgs(creation+` = ?`, b.Creation) + `)`
 }
 
 // completeGuard returns an expression that fails unless the SQL condition in the argument loaded is true, and each of
@@ -75,6 +78,19 @@ func completeGuard(loaded string, tables ...string) string {
 // guards returns the select list that a local transaction must evaluate if a response depends on that transaction.
 func guards(b *backend.Backend) string {
 	return branchesGuard(b) + ", " + keepDurable
+}
+
+// quickGuards accepts exactly what guards accepts, but usually spares the server its scan of pg_index. A table's replica
+// identity is a valid unique index, which the server has in its cache. If a table has none, branchesGuard decides.
+//
+// The lookup locks each table for a moment, so it must run under a short lock timeout, and only where guards can follow a failure.
+func quickGuards(b *backend.Backend) string {
+	conditions := []string{isLoaded(b)}
+	for _, name := range ownTables {
+		table := `to_regclass('` + name + `')`
+		conditions = append(conditions, `(`+table+` IS NULL OR pg_get_replica_identity_index(`+table+`) IS NOT NULL)`)
+	}
+	return `CASE WHEN ` + strings.Join(conditions, ` AND `) + ` THEN NULL ELSE ` + branchesGuard(b) + ` END, ` + keepDurable
 }
 
 // Start makes every later local transaction begin with the guards.

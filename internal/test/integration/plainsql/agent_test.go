@@ -111,6 +111,9 @@ func (a *instance) counters(t *testing.T) map[string]float64 {
 	for _, family := range families {
 		for _, m := range family.GetMetric() {
 			sums[family.GetName()] += m.GetCounter().GetValue()
+			for _, label := range m.GetLabel() {
+				sums[family.GetName()+"/"+label.GetValue()] += m.GetCounter().GetValue()
+			}
 		}
 	}
 	return sums

@@ -124,13 +124,18 @@ func compare(t *testing.T, a *instance, w way, c *sqlCase) {
 		}
 	}()
 	var err error
-	for range attempts {
+	for wrongOutcomes, wrongPaths := 0, 0; wrongOutcomes < attempts && wrongPaths < pathAttempts; {
 		r := &run{t: t, instance: a, way: w, sqlCase: c, want: want}
 		if w.has(grouped) {
 			r.introduce()
 		}
+		checkPath := r.watchPath()
 		got := a.db.observe(t, c, func() []result { return w.run(r) })
-		if err = e.check(got, want); err == nil {
+		if err = e.check(got, want); err != nil {
+			wrongOutcomes++
+		} else if err = checkPath(got); err != nil {
+			wrongPaths++
+		} else {
 			return
 		}
 	}

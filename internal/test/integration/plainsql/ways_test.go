@@ -40,6 +40,7 @@ var ways = []way{
 
 	// Without the cases that have handlers, the PostgreSQL agent keeps its lock timeouts and sends other statements.
 	{"two phases", noHandlers | clientSQL | prepared, asClientSQL, each((*run).branch)},
+	{"immediate then deferred", noHandlers | clientSQL | prepared | separate | immediate | deferredRest, asClientSQL, each((*run).branch)},
 	{"reserve in a group", noHandlers | reserves | grouped, asReserve, (*run).group},
 
 	// One way for each place where the agent cleans a session that it shares with the application.
