@@ -81,7 +81,9 @@ func lockWaitsEndBesideAHandler(t *testing.T, s *postgres) {
 		testkit.NoError(t, err)
 		_, err = held.Exec(`SELECT FROM payee FOR UPDATE`)
 		testkit.NoError(t, err)
-		for n, statement := range []string{`"UPDATE payee SET balance = 0"`, `"INSERT INTO late VALUES (1)"`} {
+		for n, statement := range []string{
+			`"UPDATE payee SET balance = 0"`, `"INSERT INTO late VALUES (1)"`, `"SET LOCAL search_path = tenant, public; INSERT INTO late VALUES (1)"`,
+		} {
 			v, err := p.Prepare(t.Context(), of(prepareCall(id(int64(2+n)), statement)))
 			refused := v.Retryable && strings.HasPrefix(v.Reason, "55P03, retryable: ")
 			if way == "reserve" { // a Handler's lock timeout is not a vote

@@ -119,12 +119,12 @@ func (d driver) connectWatcher(ctx context.Context) (*sql.Conn, func(), error) {
 	return pool.Acquire(pool.WithLane(ctx, d.B.Pool, pool.WatchLane), d.B.Pool)
 }
 
-// commit watches the deferred triggers that a COMMIT may run. The caller keeps the connection until commit returns.
-func (d driver) commit(tx *sql.Tx) error {
+// ShieldDeferred implements backend.Shielder.
+func (d driver) ShieldDeferred(tx *sql.Tx, run func() error) error {
 	if d.handlers.none() {
-		return tx.Commit()
+		return run()
 	}
-	return d.watched(tx, tx.Commit)
+	return d.watched(tx, run)
 }
 
 // KeepLockTimeout implements backend.Shielder.
