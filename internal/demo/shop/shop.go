@@ -120,6 +120,7 @@ func (s *Shop) AddAgent(ctx context.Context, p *Part) error {
 		return err
 	}
 	a := &Agent{Address: address, Process: localserver.Process{
+		Address: address,
 		Command: []string{
 			s.Binary, "agent", p.Name, "--service", p.Service, "--listen", address, "--coordinator", strings.Join(s.Cluster.URLs(), ","),
 		},

@@ -10,6 +10,7 @@ type HeldCleanup struct {
 	Shard uint32 `json:"Shard,omitzero"`
 	// WaitsAt names the service at which the transaction has unfinished work. It is empty if the transaction is still
 	// open, and so may call any service.
+	// Without a Transaction, it names the service itself, whose clean-up is paused.
 	WaitsAt string `json:"WaitsAt"`
 	// Lag is how far the service's watermark is behind that of the transaction's shard.
 	Lag time.Duration `json:"Behind"`

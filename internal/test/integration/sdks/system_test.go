@@ -139,6 +139,7 @@ func (s *system) startRelay(t *testing.T, dir, name string, program *localserver
 
 // startProgram starts a program that is ready when healthURL responds with 200.
 func (s *system) startProgram(t *testing.T, name, healthURL string, p *localserver.Process) {
+	p.Address, _, _ = strings.Cut(strings.TrimPrefix(healthURL, "http://"), "/")
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: 10 * time.Second}
 	start := func(ctx context.Context) error {
 		return p.Start(ctx, func(context.Context) error {

@@ -48,6 +48,7 @@ func (c *Cluster) startBouncer(t testing.TB, settings []string) (*Bouncer, error
 		return nil, err
 	}
 	bouncer := c.server.Companion(name+".log", bin, name+".ini")
+	bouncer.Address = fmt.Sprint("127.0.0.1:", port)
 	t.Cleanup(bouncer.Kill)
 	return &Bouncer{Port: port}, bouncer.Start(t.Context(), c.at(port).ping)
 }
