@@ -19,15 +19,6 @@ const (
 	maxBatchBytes = 1 << 20
 )
 
-// A Kafka transaction costs the brokers far more than a record does. A busy lane therefore lingers before its next
-// transaction, in proportion to the number of jobs in the last transaction. Lingering does not slow down a single order
-// key, whose jobs come one at a time. Nor does it slow down a backlog, which provides enoughJobs at once.
-const (
-	lingerPerJob = 5 * time.Millisecond
-	maxLinger    = 50 * time.Millisecond
-	enoughJobs   = 64
-)
-
 // maxLaneBackoff bounds the delay before a new session. Two agents that both get calls fence each other, and
 // each makes progress while the other backs off.
 const maxLaneBackoff = 2 * time.Second
@@ -72,7 +63,6 @@ type lane struct {
 	failedOpens int       // consecutive
 	fencings    int       // since the last commit
 	notBefore   time.Time // the end of the backoff before the next session
-	lingerUntil time.Time // until then, the next batch waits for more jobs
 }
 
 func newLane(s *shared, partition int32) *lane {
@@ -150,13 +140,11 @@ func (l *lane) run(ctx context.Context) {
 	}
 }
 
-// collect groups jobs into batches. It takes the job first, the jobs that are already waiting, and the jobs that arrive
-// while the lane lingers.
+// collect groups the job first, and the jobs that are already waiting, into batches. It never waits for further jobs. An
+// order key sends one operation at a time, so any wait would limit the rate of every order key.
 func (l *lane) collect(first *job) [][]*job {
 	batches := [][]*job{nil} // batches[0] is shared by the jobs that need not run alone
-	linger, jobs := time.After(time.Until(l.lingerUntil)), 1
-	defer func() { l.lingerUntil = time.Now().Add(min(time.Duration(jobs-1)*lingerPerJob, maxLinger)) }()
-	for j, size := first, 0; ; jobs++ {
+	for j, jobs, size := first, 1, 0; ; jobs++ {
 		if j.alone {
 			batches = append(batches, []*job{j})
 		} else {
@@ -170,15 +158,7 @@ func (l *lane) collect(first *job) [][]*job {
 		}
 		select {
 		case j = <-l.jobs:
-			continue
 		default:
-		}
-		if jobs >= enoughJobs {
-			return batches
-		}
-		select {
-		case j = <-l.jobs:
-		case <-linger:
 			return batches
 		}
 	}

@@ -194,19 +194,16 @@ func TestDeletionPassesTheMarkersOfOtherShardsOnce(t *testing.T) {
 	}
 }
 
-func TestLaneLingersOnlyAfterASharedTransaction(t *testing.T) {
+func TestLaneTakesTheWaitingJobsWithoutDelay(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		l := &lane{jobs: make(chan *job, maxBatchJobs)}
-		for i, c := range []struct {
-			jobs int
-			wait time.Duration
-		}{{1, 0}, {3, 0}, {30, 2 * lingerPerJob}, {2 * enoughJobs, 0}, {1, maxLinger}, {1, 0}} {
-			for range c.jobs {
+		for i, jobs := range []int{1, 3, 30, maxBatchJobs, 1} {
+			for range jobs {
 				l.jobs <- new(job)
 			}
 			start := time.Now()
-			if got := len(l.collect(<-l.jobs)[0]); got != c.jobs || time.Since(start) != c.wait {
-				t.Errorf("batch %d has %d jobs after %s, want %d after %s", i, got, time.Since(start), c.jobs, c.wait)
+			if got := len(l.collect(<-l.jobs)[0]); got != jobs || time.Since(start) != 0 {
+				t.Errorf("batch %d has %d jobs after %s, want %d at once", i, got, time.Since(start), jobs)
 			}
 		}
 	})
