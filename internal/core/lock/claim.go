@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"sort"
+	"strings"
 
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
@@ -216,7 +217,8 @@ func (c *claim) eachAtService(service string, f func(s *slot)) {
 	}
 	for i := 1; i < c.parts(); i++ {
 		p := c.partAt(i)
-		for j := range p.slots {
+		// The service's keys are among those that start with its name, which are adjacent.
+		for j, _ := p.find(service); j < len(p.slots) && strings.HasPrefix(p.slots[j].key, service); j++ {
 			if s := &p.slots[j]; s.node != nil && Service(s.key) == service {
 				f(s)
 			}

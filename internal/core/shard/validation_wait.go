@@ -1,11 +1,6 @@
 package shard
 
-import (
-	"slices"
-
-	"github.com/assent-tx/assent/internal/core/flow"
-	"github.com/assent-tx/assent/internal/core/txn"
-)
+import "github.com/assent-tx/assent/internal/core/flow"
 
 // This file decides how long a validation may wait for a turn of a declared rate. A validation is optional, so the wait
 // must cost neither its own transaction nor another one the commit.
@@ -32,8 +27,7 @@ func (s *Shard) turnWaitUs(r *run) int64 {
 
 // onlySendsMessages reports whether the transaction holds no keys or rows, and has no work left after its validations.
 func (r *run) onlySendsMessages() bool {
-	works := func(b txn.Branch) bool { return b.Action == nil || b.Action.Kind != txn.Retriable }
-	return len(r.t.Keys) == 0 && !r.t.KeysOmitted && !slices.ContainsFunc(r.t.Branches, works)
+	return len(r.t.Keys) == 0 && !r.t.KeysOmitted && r.t.OnlyMessages()
 }
 
 // validationUnsent records that a transaction goes on without a validation, because of the node's own queue.

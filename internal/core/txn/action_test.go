@@ -17,6 +17,7 @@ func TestActionsAreCopiedOnWrite(t *testing.T) {
 	s, shown := New(0, 1), &Action{Kind: Undoable}
 	s.effects = &effects
 	x := &Txn{Branches: []Branch{{Action: shown}}}
+	x.linkAll()
 	s.start(x, 0)
 	if shown.Progress != Idle || x.Branches[0].Action.Progress != Started {
 		t.Errorf("progress = %v for the reader and %v in the state, want Idle and Started", shown.Progress, x.Branches[0].Action.Progress)

@@ -39,7 +39,7 @@ func (s *State) applyDoubt(c Doubt) {
 	a := *b.Action
 	a.Progress = Doubted
 	a.Result = []byte(c.Reason)
-	s.replaceAction(b, &a)
+	s.replaceAction(t, int(c.Branch), &a)
 	s.emit(Effect{Kind: EffectActed, ID: t.ID, Txn: t, Branch: c.Branch})
 }
 

@@ -36,7 +36,8 @@ func TestGrowthDecidesOnEveryField(t *testing.T) {
 		reflect.TypeFor[State](): slices.Concat(copiedFields, shardZeroFields, dividedFields, derivedFields, localFields, unusedFields),
 		// Only Foreign changes. A Ticket keeps the number of the shard that issued it, which keeps it unique.
 		reflect.TypeFor[Txn](): strings.Fields(`ID Owner IdempotencyKey Labels Keys KeysOmitted keyReleased Digest NeverBegun Status
-			OnePhase TimeoutMs TraceParent Branches Token BeganMs GrantedMs DecidedMs EndedMs endedLogMs beganAheadMs decidedAheadMs
+			OnePhase TimeoutMs TraceParent Branches tally firstByService
+			Token BeganMs GrantedMs DecidedMs EndedMs endedLogMs beganAheadMs decidedAheadMs
 			Abort Revoked Resolution Voted Validated Ticket StrictOrder UndecidedInBackup Restored WallDelays PlacedIn CommittedIn
 			AgeMs hasClaim Foreign Local Interactive IdleMs Steps StepPending stepBytes charge`),
 		// The split builds the values of these types.

@@ -173,7 +173,7 @@ func (s *State) Check() error {
 			inOutbox++
 		}
 		for i := range t.Branches {
-			if service := t.Branches[i].Service; t.firstAtService(i) && (!t.Status.Ended() || t.hasMessageFor(service)) {
+			if service := t.Branches[i].Service; t.FirstAtService(i) == i && (!t.Status.Ended() || t.hasMessageFor(service)) {
 				open[service]++
 			}
 			if b := &t.Branches[i]; b.isMessage() && b.undelivered() {
@@ -260,5 +260,5 @@ func (s *State) checkTxn(t *Txn) error {
 	case (t.Abort != nil) != (t.Status == Aborting || t.Status == Aborted):
 		return fmt.Errorf("%s, abort %v", t.Status, t.Abort)
 	}
-	return t.checkActions()
+	return errors.Join(t.checkActions(), t.checkTally())
 }

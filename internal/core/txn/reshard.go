@@ -183,6 +183,7 @@ func moveOutcomes(old, states []*State) {
 				s.keepOps(t, b) // the payloads from several old shards must now fit in one shard's MaxKeptPayloadBytes
 			}
 		}
+		t.Recount()
 		s.txns[t.ID] = t
 		s.keep(t)
 	}

@@ -36,10 +36,12 @@ func (s *State) countUndo(b *Branch, by int) {
 }
 
 // replaceAction replaces a branch's action, and accounts for the change in the size of its result.
-func (s *State) replaceAction(b *Branch, a *Action) {
-	s.countUndo(b, -1)
-	b.Action = a
-	s.countUndo(b, 1)
+func (s *State) replaceAction(t *Txn, i int, a *Action) {
+	t.update(i, func(b *Branch) {
+		s.countUndo(b, -1)
+		b.Action = a
+		s.countUndo(b, 1)
+	})
 }
 
 func (s *State) checkUndoBytes() error {

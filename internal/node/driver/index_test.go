@@ -14,6 +14,7 @@ import (
 
 // said returns the summary that the event loop produces for a record.
 func said(t *txn.Txn) shard.ListEntry {
+	t.Recount()
 	return shard.ListEntry{ID: t.ID, Txn: t, Status: t.Status, NeedsOperator: t.NeedsOperator(), Branches: t.Branches}
 }
 

@@ -115,6 +115,7 @@ func (h *home) actLater() {
 func (h *home) act() {
 	rd := h.sh.Ready()
 	h.w.MixOutput(rd)
+	h.w.AuditRuns(h.sh)
 	h.entries = append(h.entries[:0], rd.Entries...)
 	h.calls = append(h.calls[:0], rd.Calls...)
 	h.replies = append(h.replies[:0], rd.Replies...)
