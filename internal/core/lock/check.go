@@ -42,6 +42,9 @@ func (t *Table) Check() error {
 }
 
 func (t *Table) checkClaim(c *claim) error {
+	if want := c.measure(); c.footprint != want {
+		return fmt.Errorf("has the footprint %v, counted %v", want, c.footprint)
+	}
 	holds := map[string]bool{}
 	for i := range c.parts() {
 		p := c.partAt(i)

@@ -19,6 +19,8 @@ type claim struct {
 	// and is nil until Extend adds one.
 	part
 	grown *growth
+	// footprint equals the result of measure.
+	footprint footprint
 }
 
 // growth is the additional state of a transaction that has requested more locks after its first set (see Table.Extend).

@@ -10,12 +10,24 @@ func (t *Table) Footprint(owner txnid.ID) (slots, keyBytes int) {
 	if c == nil {
 		return 0, 0
 	}
-	for i := range c.parts() {
-		p := c.partAt(i)
-		slots += len(p.slots)
-		for j := range p.slots {
-			keyBytes += len(p.slots[j].key)
-		}
+	return int(c.footprint.slots), int(c.footprint.keyBytes)
+}
+
+// footprint sums up the slots of a claim. The state machine reads it after every change to the owner, which is too often
+// to visit the slots.
+type footprint struct{ slots, keyBytes int32 }
+
+func (f *footprint) add(p *part) {
+	f.slots += int32(len(p.slots))
+	for i := range p.slots {
+		f.keyBytes += int32(len(p.slots[i].key))
 	}
-	return slots, keyBytes
+}
+
+// measure computes the claim's footprint from its slots.
+func (c *claim) measure() (f footprint) {
+	for i := range c.parts() {
+		f.add(c.partAt(i))
+	}
+	return f
 }

@@ -15,7 +15,7 @@ type ListEntry struct {
 	Txn *txn.Txn // nil if the transaction is forgotten
 
 	// The fields below are copied from Txn inside the shard's loop, because the shard keeps changing Txn until the
-	// transaction ends.
+	// transaction has ended and has delivered its messages.
 	Status        txn.Status
 	NeedsOperator bool         // the transaction is listed among the hazards
 	InOutbox      bool         // the transaction has undelivered after-commit actions

@@ -36,6 +36,7 @@ type Capture struct {
 
 // Capture returns a frozen view of the state, which later calls of Apply do not change.
 func (s *State) Capture() *Capture {
+	clear(s.unshared)
 	c := &Capture{
 		// Clone the queues, since they clear their slots on pop.
 		done:     slices.Clone(s.done.items[s.done.head:]),

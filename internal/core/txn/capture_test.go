@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"math/rand/v2"
 	"runtime"
+	"slices"
 	"testing"
 
 	"github.com/assent-tx/assent/internal/protocol/reason"
@@ -51,6 +52,26 @@ func TestCaptureKeepsItsBytesWhileTheStateChanges(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// Deliveries modify a transaction in place between Captures.
+func TestCaptureKeepsItsBytesWhileMessagesAreDelivered(t *testing.T) {
+	const messages = 6
+	message := BeginBranch{Service: "bus", Generation: 1, Ops: [][]byte{nil}, Action: &Action{Name: "publish", Kind: Retriable}}
+	s := withEntry(t, New(0, 1), AppendLevel(nil, Level),
+		AppendBegin(nil, &Begin{ID: testID(1), Branches: slices.Repeat([]BeginBranch{message}, messages)}),
+		AppendCommit(nil, Commit{ID: testID(1), Enlisted: messages, Yes: []uint32{0, 1, 2, 3, 4, 5}}))
+	for i := uint32(0); i < messages; i += 2 {
+		c := s.Capture()
+		want := c.Hash()
+		withEntry(t, s, AppendActed(nil, &Acted{ID: testID(1), Branch: i}), AppendActed(nil, &Acted{ID: testID(1), Branch: i + 1}))
+		if c.Hash() != want {
+			t.Errorf("the delivery of message %d has changed an earlier Capture", i+1)
+		}
+	}
+	if s.TotalOutboxSize() != 0 || len(s.unshared) != 0 {
+		t.Errorf("%d messages and %d unshared transactions remain", s.TotalOutboxSize(), len(s.unshared))
 	}
 }
 
