@@ -2,13 +2,18 @@ package io.github.assenttx.integration;
 
 import static io.github.assenttx.integration.Await.failure;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import io.github.assenttx.AbortedException;
+import io.github.assenttx.Assent;
 import io.github.assenttx.Operation;
 import io.github.assenttx.Tx;
 import jakarta.persistence.Convert;
 import jakarta.persistence.Entity;
+import jakarta.persistence.EntityManager;
+import jakarta.persistence.EntityManagerFactory;
 import jakarta.persistence.Id;
 import jakarta.persistence.LockModeType;
 import jakarta.persistence.PostUpdate;
@@ -22,6 +27,7 @@ import java.util.EnumSet;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.Callable;
+import java.util.concurrent.CompletableFuture;
 import java.util.function.Function;
 import java.util.stream.Stream;
 import org.hibernate.FlushMode;
@@ -36,9 +42,11 @@ import org.junit.jupiter.api.DynamicTest;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.TestFactory;
 import org.junit.jupiter.api.Timeout;
+import org.springframework.orm.jpa.EntityManagerHolder;
 import org.springframework.transaction.annotation.Propagation;
 import org.springframework.transaction.interceptor.TransactionAspectSupport;
 import org.springframework.transaction.support.TransactionSynchronization;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /** Compares Spring programs; see {@link Differential}. */
 @Timeout(900)
@@ -128,6 +136,24 @@ class SpringDifferentialTest {
     assertEquals(List.of("lamp"), application.column("SELECT name FROM article"));
   }
 
+  /** To Spring, the end of a join is a rollback, which clears the session. An own branch ends with a commit. */
+  @Test
+  void joinDetachesTheEntitiesOfAnOpenInViewSession() throws Exception {
+    application.start(SpringDifferential.UsualAdvice.class, Map.of(), Article.class);
+    application.outside.execute("INSERT INTO article VALUES (1, 'lamp', 0)");
+    EntityManagerFactory factory = application.entities.getEntityManagerFactory();
+    Callable<Object> load = () -> application.entities.find(Article.class, 1);
+    Function<Callable<Object>, Boolean> staysAttached = transaction -> CompletableFuture.supplyAsync(() -> {
+      try (EntityManager view = factory.createEntityManager()) {
+        TransactionSynchronizationManager.bindResource(factory, new EntityManagerHolder(view));
+        return view.contains(SpringDifferential.unchecked(transaction));
+      }
+    }, request -> new Thread(request).start()).join();
+    assertTrue(staysAttached.apply(() -> application.methods().own(load)));
+    application.caller.run(tx -> assertFalse(staysAttached.apply(
+        () -> application.context.getBean(Assent.class).join(tx.headers()::get, Differential.PATIENT, joined -> load.call()))));
+  }
+
   @Test
   void cacheFollowsATransactionWithoutABranch() throws Exception {
     application.pool.setTransactionIsolation("TRANSACTION_REPEATABLE_READ");
@@ -170,6 +196,7 @@ class SpringDifferentialTest {
 
       add("before-commit listener writes", () -> publish(new Early(() -> write("a"))));
       addFailing("before-commit listener fails", () -> publish(new Early(Differential::soldOut)));
+      add("before-commit listener publishes", () -> publish(new Early(() -> publish(new Early(() -> write("a"))))));
       add("before-completion hook writes", () -> register(new TransactionSynchronization() {
         @Override
         public void beforeCompletion() {
