@@ -7,7 +7,7 @@ import (
 )
 
 // A port is only known to be free until the server binds it. If another program takes the port first, that program passes
-// the readiness check, and a test would then write to somebody else's database.
+// the readiness check, and a test would then write to another server's database.
 
 // ErrPortTaken means that another program listens at a server's address.
 var ErrPortTaken = errors.New("another program has taken the server's port")
