@@ -2,6 +2,7 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { UsageError } from "./errors.js";
 import { isObject, parse, stringify } from "./json.js";
+import { checkMessages } from "./messages.js";
 import { type Nested, NestedTransactions } from "./nested.js";
 import type { Records } from "./records.js";
 import type { Operation, Transaction } from "./transaction.js";
@@ -138,7 +139,7 @@ export class Additions<Db> {
   }
 
   #copy(operation: Operation): Operation {
-    return isObject(operation) ? this.#add(parse(stringify(operation)) as Operation) : operation;
+    return isObject(operation) ? this.#add(parse(stringify(checkMessages(operation))) as Operation) : operation;
   }
 
   #add<T extends object>(addition: T): T {

@@ -13,6 +13,7 @@ import { isObject, parse, stringify } from "./json.js";
 import { isLocal, isPoolTimeout, type Local, PRISMA_TIMEOUT, timeLimits } from "./local.js";
 import { decide, type Decider, type Perform, type Performed, type Ready } from "./local-commit.js";
 import { constraintChecks, type GiveUp, LocalTransaction } from "./local-transaction.js";
+import { checkMessages } from "./messages.js";
 import { assertOutside } from "./nesting.js";
 import { ENDED, hasCode } from "./records.js";
 import type { Slots } from "./slots.js";
@@ -65,7 +66,7 @@ export function reserveFirstArguments<Options extends object, Db, T>(
   if (typeof third === "function" && fourth !== undefined)
     throw new UsageError("reserveFirst takes its options before the function, as in reserveFirst(shop, [debit], options, work)");
   assertOutside("pass its tx or db, and add the operations to that transaction instead of calling reserveFirst");
-  const copies = operations.map((operation) => parse(stringify(operation)) as Operation);
+  const copies = operations.map((operation) => parse(stringify(checkMessages(operation))) as Operation);
   return { options: typeof third === "function" ? {} : (third ?? {}), call: { local, operations: copies, work } };
 }
 

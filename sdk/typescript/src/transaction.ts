@@ -1,3 +1,5 @@
+import { checkMessages } from "./messages.js";
+
 /** A lock key, such as `"accounts/1"`. It covers every key below it, and is exclusive by default. */
 export type Lock = string | { key: string; mode?: LockMode };
 
@@ -88,5 +90,5 @@ export const encodeLocks = (locks: readonly Lock[] | undefined): object[] | unde
   locks?.map((lock) => (typeof lock === "string" ? { key: lock } : lock));
 
 export function encodeOperation({ locks, delayMs, ...rest }: Operation): object {
-  return { ...rest, payload: rest.payload ?? null, locks: encodeLocks(locks), delay: duration(delayMs) };
+  return { ...checkMessages(rest), payload: rest.payload ?? null, locks: encodeLocks(locks), delay: duration(delayMs) };
 }

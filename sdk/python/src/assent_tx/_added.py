@@ -6,6 +6,7 @@ from typing import Any, TypeAlias
 
 from . import _json
 from ._errors import UsageError
+from ._messages import checked_payload
 from ._model import Operation, Transaction, lock_list
 from ._traces import Execute, Traces
 
@@ -15,7 +16,12 @@ BeforeCommit: TypeAlias = Callable[[Transaction], object]
 def snapshot(operations: Iterable[Operation]) -> list[Operation]:
     """Copy operations, because the application may reuse its objects before the commit."""
     return [
-        replace(op, payload=_json.loads(_json.dumps(op.payload)), locks=tuple(lock_list(op.locks))) for op in operations
+        replace(
+            op,
+            payload=_json.loads(_json.dumps(checked_payload(op.action, op.payload))),
+            locks=tuple(lock_list(op.locks)),
+        )
+        for op in operations
     ]
 
 

@@ -7,6 +7,7 @@ from datetime import datetime, timedelta
 from typing import Any, Literal, TypeAlias
 
 from ._errors import Aborted
+from ._messages import checked_payload
 
 Duration: TypeAlias = float | timedelta
 """A number is in seconds."""
@@ -88,7 +89,7 @@ class Operation:
 
 
 def wire_operation(op: Operation) -> dict[str, Any]:
-    return {"service": op.service, "payload": op.payload} | present(
+    return {"service": op.service, "payload": checked_payload(op.action, op.payload)} | present(
         locks=wire_locks(op.locks),
         action=op.action,
         when=op.when,

@@ -1,0 +1,26 @@
+"""The check of messages for a broker's agent."""
+
+from collections.abc import Mapping
+from typing import Any
+
+from ._settings import env
+
+_SWITCH = "ASSENT_ALLOW_BYTES_IN_VALUE"
+
+
+def checked_payload(action: str | None, payload: Any) -> Any:
+    """Return the payload, unless a message has bytes as its `value`, which consumers would get as a quoted string."""
+    messages = _member(payload, "messages") if action == "publish" else None
+    for index, message in enumerate(messages if isinstance(messages, list | tuple) else ()):
+        if isinstance(_member(message, "value"), bytes | bytearray | memoryview) and env(_SWITCH) != "true":
+            raise TypeError(
+                f"messages[{index}].value holds bytes, but is published as JSON: send "
+                '"value_base64": base64.b64encode(data).decode(), or a string in "value_text". '
+                f"If this action does not belong to a broker's agent, set {_SWITCH}=true"
+            )
+    return payload
+
+
+def _member(value: object, name: str) -> Any:
+    """Return a member of a mapping, a dataclass or a model, or None."""
+    return value.get(name) if isinstance(value, Mapping) else getattr(value, name, None)

@@ -1,0 +1,66 @@
+"""Bytes in a message's value are rejected before they can become JSON."""
+
+import socket
+from dataclasses import dataclass
+from typing import Any
+
+import pytest
+from pydantic import BaseModel
+
+from assent_tx import Client, Operation
+from assent_tx._added import snapshot
+from assent_tx._model import wire_operation
+
+REJECTION = r"messages\[1\]\.value holds bytes.*value_base64"
+
+
+class Model(BaseModel):
+    value: bytes
+
+
+@dataclass
+class Record:
+    value: bytes
+
+
+def publish(message: Any, action: str | None = "publish") -> Operation:
+    return Operation("events", {"messages": [{"value": 1}, message]}, action=action)
+
+
+@pytest.mark.parametrize(
+    "message",
+    [{"value": b"a"}, {"value": bytearray(b"a")}, {"value": memoryview(b"a")}, Model(value=b"a"), Record(b"a")],
+)
+def test_bytes_are_rejected_when_sent_or_copied(message: Any) -> None:
+    with pytest.raises(TypeError, match=REJECTION):
+        wire_operation(publish(message))
+    with pytest.raises(TypeError, match=REJECTION):
+        snapshot([publish(message)])
+
+
+def test_submit_rejects_bytes() -> None:
+    with socket.socket() as unused:
+        unused.bind(("127.0.0.1", 0))
+        with Client(f"http://127.0.0.1:{unused.getsockname()[1]}") as client, pytest.raises(TypeError, match=REJECTION):
+            client.submit([publish({"value": b"a"})])
+
+
+@pytest.mark.parametrize(
+    "operation",
+    [
+        publish({"value": b"a"}, action="notify"),
+        publish({"value": b"a"}, action=None),
+        publish({"value": {"nested": b"a"}}),
+        publish({"value_base64": b"YQ=="}),
+        publish(None),
+        Operation("events", {"messages": 3, "value": b"a"}, action="publish"),
+        Operation("events", None, action="publish"),
+    ],
+)
+def test_other_payloads_are_left_alone(operation: Operation) -> None:
+    assert wire_operation(operation)["payload"] is operation.payload
+
+
+def test_switch_allows_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("ASSENT_ALLOW_BYTES_IN_VALUE", "true")
+    assert snapshot([publish({"value": b"a"})])[0].payload["messages"][1] == {"value": "a"}
