@@ -29,6 +29,8 @@ type growth struct {
 	parts []*part
 	// held indexes all the locks that the transaction holds, including those of its first lock set, by key.
 	held map[string]*slot
+	// partsAt has, for each service, the elements of parts that requested locks there.
+	partsAt map[string][]*part
 }
 
 // A part is the set of locks that one call to Claim or Extend requested, with one slot for each lock. (It is unrelated
@@ -91,7 +93,7 @@ func (c *claim) partAt(i int) *part {
 // grow extends the claim with the lock set of a further step.
 func (c *claim) grow(p *part) {
 	if c.grown == nil {
-		c.grown = &growth{held: make(map[string]*slot, len(c.slots)+len(p.slots))}
+		c.grown = &growth{held: make(map[string]*slot, len(c.slots)+len(p.slots)), partsAt: map[string][]*part{}}
 		for i := range c.slots {
 			if s := &c.slots[i]; s.node != nil {
 				c.grown.held[s.key] = s
@@ -99,6 +101,12 @@ func (c *claim) grow(p *part) {
 		}
 	}
 	c.grown.parts = append(c.grown.parts, p)
+	for i := range p.slots {
+		service := Service(p.slots[i].key)
+		if parts := c.grown.partsAt[service]; len(parts) == 0 || parts[len(parts)-1] != p {
+			c.grown.partsAt[service] = append(parts, p)
+		}
+	}
 }
 
 // find returns the index of the part's slot for key, and whether there is one.
@@ -217,8 +225,10 @@ func (c *claim) eachAtService(service string, f func(s *slot)) {
 			s = next
 		}
 	}
-	for i := 1; i < c.parts(); i++ {
-		p := c.partAt(i)
+	if c.grown == nil {
+		return
+	}
+	for _, p := range c.grown.partsAt[service] {
 		// The service's keys are among those that start with its name, which are adjacent.
 		for j, _ := p.find(service); j < len(p.slots) && strings.HasPrefix(p.slots[j].key, service); j++ {
 			if s := &p.slots[j]; s.node != nil && Service(s.key) == service {
