@@ -47,22 +47,23 @@ type benchCmd struct {
 	Tables       string        `placeholder:"TEXT" help:"With --scaling, run only the tables whose name contains this text (scale-out, shards, services, open, 3 nodes); with --contention, only the matching workloads (zipf, hot, reader, once, steps)."`
 	NodeCPU      float64       `placeholder:"CORES" help:"With --scaling or --rate: limit each node to this many cores, such as 0.2; --scaling then doubles the length of its rounds. Needs permission to create Linux cgroups below this process's own (v1) or beside it (v2)."`
 	Participants string        `enum:"http,postgres,postgres-agents,mysql,redis,kafka,nats,rabbitmq" default:"http" help:"Kind of participants: http (services that respond immediately); postgres (databases with agents in the coordinator's process); postgres-agents, mysql or redis (one process per agent); or kafka, nats or rabbitmq (one broker and its agent)."`
+	Inside       bool          `help:"With mysql, redis or a broker: run the agents in the coordinator's process."`
 	DSN          []string      `name:"dsn" placeholder:"DSN" help:"Database to transfer money between, once for each participant; or the broker. Replaces the schema assent_bench in PostgreSQL, the databases assent_bench_1, assent_bench_2, ... in MySQL, and the keys with those prefixes in Redis. In a broker it creates and deletes a topic, stream or queue."`
 	Rate         []string      `sep:"none" placeholder:"RATE" help:"Submit at this rate without waiting for responses: 200/s, or a multiple of the capacity, such as 3x. Separate several with commas. Each runs one round of --warmup plus --duration."`
 	ServiceTime  time.Duration `help:"With --rate: time that the first HTTP participant takes for each call."`
 	Workers      int           `placeholder:"N" help:"With --service-time: number of calls that the participant serves at once, while the others queue inside it (default: no limit)."`
-	Payments     []string      `placeholder:"FORM" help:"With postgres-agents or mysql: compare these forms of a payment in alternating rounds: reservations, statements or loop; or, on PostgreSQL, changes and plain. Each takes --duration."`
+	Payments     []string      `placeholder:"FORM" help:"With postgres, postgres-agents or mysql: compare these forms of a payment in alternating rounds: reservations, statements or loop; or, on PostgreSQL, changes and plain. Each takes --duration."`
 	Orders       []string      `placeholder:"FORM" help:"With postgres or mysql: compare these forms of an order in alternating rounds: inside, separate, early, first, own, bare, saga or plain. Each takes --duration. Replaces the databases assent_bench_FORM_orders, _payments and _stock, on one to three servers."`
 	Pause        time.Duration `help:"With --orders: time that each client waits between orders, so that one does not queue behind the background work of the last."`
 	Hot          bool          `help:"With --payments: credit one account instead of random ones. With --orders: take the same item. With --rate: lock the same key at the first participant."`
-	Delay        time.Duration `help:"With --payments: time to add to each round trip from the coordinator to an agent."`
+	Delay        time.Duration `help:"With --payments: time to add to each round trip from the coordinator to a separate agent."`
 	Refuse       float64       `placeholder:"FRACTION" help:"With --payments: fraction of the debits that are refused for lack of funds, such as 0.5."`
 	ReadEvery    time.Duration `help:"With --hot: read the account under a shared lock at this interval."`
 	Outbox       string        `placeholder:"DSN" help:"With a broker: the PostgreSQL database for the updated rows and the outbox table. Recreates the schema assent_bench in it."`
-	Update       string        `enum:"reservations,statements,sql" default:"sql" help:"With a broker: the form of the row update in Assent: a declared operation with reservations or statements, which commits in one phase, or sql from the client, which takes two."`
+	Update       string        `enum:"reservations,statements,sql,local" default:"sql" help:"With a broker: the form of the row update in Assent: a declared operation with reservations or statements, which commits in one phase; sql from the client, which takes two; or local, the client's own transaction with a local commit."`
 	PollInterval time.Duration `default:"100ms" help:"With a broker: how long the outbox's relay sleeps after a poll that finds nothing."`
 	URL          string        `help:"Use a running coordinator instead of starting one. It must be able to reach this machine's loopback addresses."`
-	Dir          string        `type:"path" help:"Data directory; the benchmark measures the disk that it is on (default: a temporary directory)."`
+	Dir          string        `type:"path" help:"Data directory, which is created if it is missing; the benchmark measures the disk that it is on (default: a temporary directory)."`
 	Output       string        `enum:"text,json" default:"text" help:"Output format: text or json."`
 
 	Credentials discovery.Credentials `embed:""`
@@ -85,7 +86,7 @@ With --actions, each participant gets one call, also in the floor. The audit che
 that every action ran exactly once and in order, and that none was undone.
 
 docs/reference/performance.md describes the workloads below, and their baselines.
-MySQL and Redis participants may share a server.
+Participants may share a server. On PostgreSQL, each needs a database of its own.
 
   assent bench --participants mysql --concurrency 16 --dsn mysql://root@db1 --dsn mysql://root@db2
   assent bench --participants nats --concurrency 16 --dsn nats://mq --outbox postgres://app@db/app
@@ -133,7 +134,9 @@ func (c *benchCmd) Run() error {
 	if err != nil {
 		return &exitError{exitUsage, err}
 	}
-	for _, check := range []func() error{c.checkArrivals, c.checkNodeCPU, c.checkBatching, c.checkProtection, c.checkQueue, c.checkPayments} {
+	for _, check := range []func() error{
+		c.checkArrivals, c.checkNodeCPU, c.checkBatching, c.checkProtection, c.checkQueue, c.checkPayments, c.checkInside,
+	} {
 		if err := check(); err != nil {
 			return &exitError{exitUsage, err}
 		}
@@ -144,6 +147,11 @@ func (c *benchCmd) Run() error {
 			if err := readDSN("--dsn", &cfg.DSNs[i]); err != nil {
 				return err
 			}
+		}
+	}
+	if c.Dir != "" {
+		if err := os.MkdirAll(c.Dir, 0o700); err != nil {
+			return fmt.Errorf("--dir: %w", err)
 		}
 	}
 	return mode.run(ctx, cfg)
@@ -159,7 +167,7 @@ func (c *benchCmd) config(binary string) bench.Config {
 		Concurrency: max(c.Concurrency, 1), Branches: max(c.Branches, 1), Keys: max(c.Keys, 0), Payload: max(c.Payload, 0),
 		Services: max(c.Services, 0), Open: max(c.Open, 0), Actions: c.Actions,
 		Rounds: max(c.Rounds, 1), Duration: c.Duration, Warmup: c.Warmup,
-		DSNs: c.DSN, Agent: kind, Apart: c.Participants == "postgres-agents",
+		DSNs: c.DSN, Agent: kind, Apart: c.Participants == "postgres-agents" || kind != "postgres" && !c.Inside,
 	}
 }
 
@@ -196,6 +204,18 @@ func (c *benchCmd) checkProtection() error {
 		return errors.New("--token-file, --cert, --cert-key and --ca are for the coordinator at --url; --tls and --token generate their own")
 	case c.Token && c.Nodes > 1 && !c.TLS:
 		return errors.New("authentication in a cluster requires TLS between its nodes: add --tls")
+	}
+	return nil
+}
+
+func (c *benchCmd) checkInside() error {
+	switch {
+	case !c.Inside:
+		return nil
+	case c.Participants == "http" || c.Participants == "postgres-agents":
+		return errors.New("--inside does not apply to --participants " + c.Participants + ": choose postgres, mysql, redis or a broker")
+	case c.URL != "":
+		return errors.New("--inside needs a coordinator that the benchmark starts: omit --url")
 	}
 	return nil
 }

@@ -249,6 +249,8 @@ func TestUsageErrorsExplainTheMistake(t *testing.T) {
 		{"bad wait", "txn list --request-wait 1ms", "--request-wait is 1ms"},
 		{"bad output", "txn list -o yaml", "--output"},
 		{"sagas of databases", "bench --actions --participants postgres", "--actions is a separate measurement"},
+		{"agents inside a running coordinator", "bench --participants redis --inside --url http://127.0.0.1:1", "omit --url"},
+		{"separate agents inside", "bench --participants postgres-agents --inside", "--inside does not apply"},
 		{"broker without an outbox", "bench --participants nats --dsn nats://127.0.0.1:1", "--outbox"},
 		{"outbox without a broker", "bench --outbox postgres://127.0.0.1:1/a", "add --participants"},
 		{"relay that never sleeps", "bench --participants nats --dsn nats://127.0.0.1:1 --outbox postgres://127.0.0.1:1/a --poll-interval 0s", "--poll-interval"},

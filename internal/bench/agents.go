@@ -6,12 +6,62 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
 	"github.com/assent-tx/assent/internal/testbed/freeport"
 )
+
+// agentSpec describes one agent of a workload.
+type agentSpec struct {
+	kind, service, dsn string
+	flags              []string // pairs of a flag and its value
+	apart              bool     // it runs in its own process, and not inside the coordinator
+}
+
+// agentSet is the agents of a workload, wherever they run.
+type agentSet struct {
+	agentProcesses
+	specs []agentSpec
+}
+
+// serveFlags writes the coordinator's configuration of the agents inside it, and returns the flags that load it.
+func (a *agentSet) serveFlags(dir string) ([]string, error) {
+	var config strings.Builder
+	for _, s := range a.specs {
+		if s.apart {
+			continue
+		}
+		fmt.Fprintf(&config, "  - %s:\n      service: %s\n      dsn: %q\n", s.kind, s.service, s.dsn)
+		for flag := range slices.Chunk(slices.Concat(s.flags, a.flags), 2) {
+			fmt.Fprintf(&config, "      %s: %q\n", strings.TrimPrefix(flag[0], "--"), flag[1])
+		}
+	}
+	if config.Len() == 0 {
+		return nil, nil
+	}
+	file := filepath.Join(dir, "agents.yaml")
+	return []string{"--config", file}, os.WriteFile(file, []byte("agents:\n"+config.String()), 0o600) // it may hold passwords
+}
+
+// startAgents starts the separate agents, and returns when all agents have registered their services.
+func (a *agentSet) startAgents(ctx context.Context, b *run) error {
+	for _, s := range a.specs {
+		var err error
+		if s.apart {
+			err = a.startAgent(ctx, b, s.kind, s.service, s.dsn, s.flags...)
+		} else {
+			err = b.awaitService(ctx, s.service)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
 
 // agentProcesses are the agents that run in processes of their own.
 type agentProcesses struct {

@@ -39,18 +39,17 @@ var bankKinds = map[string]func(ctx context.Context, dsn string, index, clients 
 	"redis": openRedis,
 }
 
-// bankWorkload transfers money between banks, each behind an agent in its own process. Its floor is a
-// hand-written loop without a coordinator or a log, which prepares at all banks in parallel and then commits
-// in parallel.
+// bankWorkload transfers money between banks, each behind an agent. Its floor is a hand-written loop without a
+// coordinator or a log, which prepares at all banks in parallel and then commits in parallel.
 type bankWorkload struct {
-	agentProcesses
+	agentSet
 	cfg   Config
 	banks []bank
 	base  int // transfers that existed at the last reset
 	loops int // transfers made by the floor since then
 }
 
-func (w *bankWorkload) setUp(ctx context.Context, _ string) ([]string, error) {
+func (w *bankWorkload) setUp(ctx context.Context, dir string) ([]string, error) {
 	if err := w.cfg.checkDSNs(); err != nil {
 		return nil, err
 	}
@@ -60,19 +59,13 @@ func (w *bankWorkload) setUp(ctx context.Context, _ string) ([]string, error) {
 			return nil, fmt.Errorf("database %d: %w", i+1, err)
 		}
 		w.banks = append(w.banks, k)
+		agentDSN, flags := k.agent()
+		w.specs = append(w.specs, agentSpec{w.cfg.Agent, service(i), agentDSN, flags, w.cfg.separateAgents()})
 	}
-	return nil, nil
+	return w.serveFlags(dir)
 }
 
-func (w *bankWorkload) start(ctx context.Context, b *run) error {
-	for i, k := range w.banks {
-		dsn, flags := k.agent()
-		if err := w.startAgent(ctx, b, w.cfg.Agent, service(i), dsn, flags...); err != nil {
-			return err
-		}
-	}
-	return nil
-}
+func (w *bankWorkload) start(ctx context.Context, b *run) error { return w.startAgents(ctx, b) }
 
 func (w *bankWorkload) stop() {
 	w.stopAgents()

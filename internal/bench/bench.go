@@ -55,12 +55,16 @@ type Config struct {
 	NoFloor     bool          // do not measure the floor
 	DSNs        []string      // databases, behind agents; empty means HTTP services
 	Agent       string        // the databases' kind of agent; empty means postgres
-	Apart       bool          // run each PostgreSQL agent in its own process, as the other kinds always do
+	Apart       bool          // run each agent in its own process, and not inside the coordinator
 
 	Credentials discovery.Credentials // for the coordinator at URL
 	secrets     secrets               // for the started coordinator
 	connections int                   // to keep for reuse, if more than Concurrency
 }
+
+// separateAgents reports whether the agents run in their own processes. They must if the coordinator was already
+// running.
+func (c *Config) separateAgents() bool { return c.Apart || c.URL != "" }
 
 func (c *Config) checkDSNs() error {
 	if len(c.DSNs) != c.Branches {

@@ -118,12 +118,7 @@ func (w *paymentWorkload) inDialect(text string) string {
 		"OVERDRAFT", fmt.Sprint(overdraft)).Replace(text)
 }
 
-func (w *paymentWorkload) start(ctx context.Context, b *run) error {
-	for i := range w.cfg.DSNs {
-		if err := w.exec(ctx, i, w.inDialect(`ALTER TABLE ACCOUNT ADD COLUMN held bigint NOT NULL DEFAULT 0`)); err != nil {
-			return fmt.Errorf("database %d: %w", i+1, err)
-		}
-	}
+func (w *paymentWorkload) setUp(ctx context.Context, dir string) ([]string, error) {
 	operations := "operations:"
 	for _, form := range w.cfg.Forms {
 		operations += paymentOperations[form]
@@ -131,14 +126,23 @@ func (w *paymentWorkload) start(ctx context.Context, b *run) error {
 	if w.cfg.ReadEvery > 0 {
 		operations += readOperation
 	}
-	file := filepath.Join(b.dir, "operations.yaml")
+	file := filepath.Join(dir, "operations.yaml")
 	if err := os.WriteFile(file, []byte(w.inDialect(operations)+"\n"), 0o600); err != nil {
-		return err
+		return nil, err
 	}
 	// With fewer calls in flight than clients, a delay would measure only that limit.
 	w.agents.flags = []string{"--operations", file, "--max-in-flight", fmt.Sprint(max(w.cfg.Concurrency, 64))}
 	w.agents.delay = w.cfg.Delay
-	return w.workload.start(ctx, b)
+	serveFlags, err := w.workload.setUp(ctx, dir)
+	if err != nil {
+		return nil, err
+	}
+	for i := range w.cfg.DSNs {
+		if err := w.exec(ctx, i, w.inDialect(`ALTER TABLE ACCOUNT ADD COLUMN held bigint NOT NULL DEFAULT 0`)); err != nil {
+			return nil, fmt.Errorf("database %d: %w", i+1, err)
+		}
+	}
+	return serveFlags, nil
 }
 
 // audit also checks that nothing is left reserved.

@@ -61,9 +61,11 @@ func (c *PaymentsConfig) Validate() error {
 	case len(c.Forms) == 0 || c.Forms[0] == FormLoop || c.Forms[0] == FormPlainCommits:
 		return errors.New("--payments must begin with reservations, statements or changes, as in --payments reservations,statements")
 	case c.Forms[0] == FormChanges && c.Agent == "mysql":
-		return errors.New("--payments changes needs PostgreSQL: specify --participants postgres-agents")
-	case c.Agent != "mysql" && !c.Apart || len(c.DSNs) != 2 || c.Branches != 2:
-		return errors.New("--payments needs two databases: specify --participants postgres-agents or mysql, and --dsn twice")
+		return errors.New("--payments changes needs PostgreSQL: specify --participants postgres")
+	case !slices.Contains([]string{"", "postgres", "mysql"}, c.Agent) || len(c.DSNs) != 2 || c.Branches != 2:
+		return errors.New("--payments needs two databases: specify --participants postgres, postgres-agents or mysql, and --dsn twice")
+	case c.Delay > 0 && !c.Apart:
+		return errors.New("--delay needs separate agents: specify --participants postgres-agents, or mysql without --inside")
 	case c.Delay < 0 || c.ReadEvery < 0:
 		return errors.New("--delay and --read-every must not be negative")
 	case !(c.Refuse >= 0 && c.Refuse < 1):
@@ -86,7 +88,7 @@ type PaymentsReport struct {
 	Hot         bool            `json:"hot"`
 	Delay       float64         `json:"delay_ms"`
 	Forms       []PaymentResult `json:"forms"`
-	AgentRSS    float64         `json:"agent_rss_mib"` // peak of the larger agent, over all forms
+	AgentRSS    float64         `json:"agent_rss_mib"` // peak of the larger separate agent, over all forms
 }
 
 // PaymentResult holds the results of one form. Rates and latencies are those of committed payments.
@@ -330,5 +332,7 @@ func (r *PaymentsReport) Print(w io.Writer) {
 			fmt.Fprintf(w, "%s: the SQL servers used %.0f us of CPU time for each payment\n", f.Form, f.DatabaseCPU)
 		}
 	}
-	fmt.Fprintf(w, "agent memory: %.0f MiB\n", r.AgentRSS)
+	if r.AgentRSS > 0 {
+		fmt.Fprintf(w, "agent memory: %.0f MiB\n", r.AgentRSS)
+	}
 }

@@ -28,7 +28,8 @@ func TestPaymentsConfigIsValidated(t *testing.T) {
 		"plain does not": func(c *PaymentsConfig) {
 			c.Forms, c.Agent, c.Apart, c.Hot = []string{FormChanges, FormPlainCommits}, "", true, true
 		},
-		"the loop": func(c *PaymentsConfig) { c.Hot = true },
+		"separate agents": func(c *PaymentsConfig) { c.Delay = 1 },
+		"the loop":        func(c *PaymentsConfig) { c.Hot = true },
 	} {
 		c := PaymentsConfig{Config: Config{Agent: "mysql", Branches: 2, DSNs: []string{"a", "b"}}, Forms: []string{FormStatements, FormLoop}}
 		if err := c.Validate(); err != nil {

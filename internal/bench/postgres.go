@@ -22,9 +22,9 @@ import (
 // Its floor is a hand-written loop without a coordinator or a log. The loop sends the same statements and
 // PREPARE TRANSACTION in one round trip to all databases in parallel, then COMMIT PREPARED in parallel.
 type postgresWorkload struct {
-	agentProcesses
+	agentSet
 	cfg        Config
-	operations string // the operations file of an embedded agent; optional
+	operations string // the content of the agents' operations file; optional
 	pools      []*pgxpool.Pool
 	base       int // transfers that existed at the last reset
 	loops      int // transfers made by the floor since then
@@ -70,48 +70,25 @@ func (w *postgresWorkload) setUp(ctx context.Context, dir string) ([]string, err
 			}
 		}
 	}
-	if w.separateAgents() {
-		return nil, nil
+	flags := []string{"--isolation", "read committed", "--max-connections", w.connections()}
+	if w.operations != "" {
+		file := filepath.Join(dir, "operations.yaml")
+		if err := os.WriteFile(file, []byte(w.operations), 0o600); err != nil {
+			return nil, err
+		}
+		flags = append(flags, "--operations", file)
 	}
-	return w.embeddedAgentFlags(dir)
+	for i, dsn := range w.cfg.DSNs {
+		w.specs = append(w.specs, agentSpec{"postgres", service(i), inSchema(dsn), flags, w.cfg.separateAgents()})
+	}
+	return w.serveFlags(dir)
 }
-
-// separateAgents reports whether the agents run in their own processes. They must if the coordinator was already
-// running.
-func (w *postgresWorkload) separateAgents() bool { return w.cfg.Apart || w.cfg.URL != "" }
 
 func (w *postgresWorkload) connections() string { return strconv.Itoa(min(w.cfg.Concurrency+4, 80)) }
 
-// embeddedAgentFlags writes the coordinator's configuration with an agent for each database.
-func (w *postgresWorkload) embeddedAgentFlags(dir string) ([]string, error) {
-	var s strings.Builder
-	s.WriteString("agents:\n")
-	for i, dsn := range w.cfg.DSNs {
-		fmt.Fprintf(&s, "  - postgres:\n      service: %s\n      dsn: %q\n      isolation: read committed\n      max-connections: %s\n",
-			service(i), inSchema(dsn), w.connections())
-		if w.operations != "" {
-			file := filepath.Join(dir, "operations.yaml")
-			if err := os.WriteFile(file, []byte(w.operations), 0o600); err != nil {
-				return nil, err
-			}
-			fmt.Fprintf(&s, "      operations: %q\n", file)
-		}
-	}
-	file := filepath.Join(dir, "agents.yaml")
-	return []string{"--config", file}, os.WriteFile(file, []byte(s.String()), 0o600) // it may hold passwords
-}
-
 func (w *postgresWorkload) start(ctx context.Context, b *run) error {
-	for i, dsn := range w.cfg.DSNs {
-		var err error
-		if w.separateAgents() {
-			err = w.startAgent(ctx, b, "postgres", service(i), inSchema(dsn), "--isolation", "read committed", "--max-connections", w.connections())
-		} else {
-			err = b.awaitService(ctx, service(i))
-		}
-		if err != nil {
-			return err
-		}
+	if err := w.startAgents(ctx, b); err != nil {
+		return err
 	}
 	return w.reset(ctx)
 }
@@ -155,18 +132,20 @@ func (w *postgresWorkload) floor(ctx context.Context, b *run, _ resourceUsage, d
 
 // manualTransfer executes one transfer without a coordinator.
 func (w *postgresWorkload) manualTransfer(ctx context.Context, id string) error {
+	// The name must be unique in the whole server, which may have several of the databases.
+	name := func(branch int) string { return "'" + id + "-" + strconv.Itoa(branch) + "'" }
 	return errors.Join(w.onAll(ctx, func(c *pgconn.PgConn, branch int) error {
 		p := c.StartPipeline(ctx)
 		p.SendQueryParams(`BEGIN`, nil, nil, nil, nil)
 		p.SendQueryParams(updateAccount, [][]byte{[]byte(strconv.Itoa(amount(branch))), []byte(strconv.Itoa(randomAccount()))}, nil, nil, nil)
 		p.SendQueryParams(insertTransfer, [][]byte{[]byte(id)}, nil, nil, nil)
-		p.SendQueryParams(`PREPARE TRANSACTION '`+id+`'`, nil, nil, nil, nil)
+		p.SendQueryParams(`PREPARE TRANSACTION `+name(branch), nil, nil, nil, nil)
 		if err := p.Sync(); err != nil {
 			return errors.Join(err, p.Close())
 		}
 		return finish(p)
-	}), w.onAll(ctx, func(c *pgconn.PgConn, _ int) error {
-		return c.Exec(ctx, `COMMIT PREPARED '`+id+`'`).Close()
+	}), w.onAll(ctx, func(c *pgconn.PgConn, branch int) error {
+		return c.Exec(ctx, `COMMIT PREPARED `+name(branch)).Close()
 	}))
 }
 

@@ -5,6 +5,8 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"database/sql"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -17,23 +19,30 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/jackc/pgx/v5/stdlib"
 	"golang.org/x/sync/errgroup"
+
+	assent "github.com/assent-tx/assent"
 )
 
 // QueueConfig configures RunQueue. Of Config, the settings for the coordinator, the clients, the payload and the
-// rounds apply. Agent is the kind of broker, and DSNs holds its one DSN.
+// rounds apply. Agent is the kind of broker, DSNs holds its one DSN, and Apart applies only to its agent.
 type QueueConfig struct {
 	Config
 	Outbox       string        // DSN of the PostgreSQL database that both sides use
-	Update       string        // FormReservations or FormStatements; otherwise clients send the SQL
+	Update       string        // FormReservations, FormStatements or UpdateLocal; otherwise clients send the SQL
 	PollInterval time.Duration // the relay's sleep after a poll that finds nothing
 }
 
-// updateOperations holds the operations file for each declared form. Both run the outbox table's UPDATE. A credit has
+// UpdateLocal is the form in which clients update the row themselves, and publish the event with that local commit.
+const UpdateLocal = "local"
+
+// updateOperations holds the operations file for each form that has one. All run the outbox table's UPDATE. A credit has
 // nothing to set aside, so its reservation only confirms.
 var updateOperations = map[string]string{
 	FormStatements:   updateOperation("statements"),
 	FormReservations: updateOperation("confirm"),
+	UpdateLocal:      "operations: {}\n",
 }
 
 func updateOperation(step string) string {
@@ -114,15 +123,19 @@ func RunQueue(ctx context.Context, cfg QueueConfig, progress io.Writer) (report 
 			fmt.Fprintf(progress, "cannot remove %s from the broker: %v\n", name, err)
 		}
 	}()
-	err = withWorkload(ctx, database, q.database, func(b *run) error {
+	q.database.specs = []agentSpec{{cfg.Agent, eventService, cfg.DSNs[0], q.broker.agentFlags(), cfg.Apart}}
+	err = withWorkload(ctx, database, q.database, func(b *run) (err error) {
 		q.run = b
 		if _, err := q.database.pools[0].Exec(ctx, createOutbox); err != nil {
 			return err
 		}
-		defer q.agent.stopAgents()
-		if err := q.agent.startAgent(ctx, b, cfg.Agent, eventService, cfg.DSNs[0], q.broker.agentFlags()...); err != nil {
+		defer q.database.stopAgents() // before the coordinator, which they would miss
+		if b.client, err = assent.New(assent.Config{Endpoints: b.coord.urls}); err != nil {
 			return err
 		}
+		defer b.client.Close()
+		q.local = stdlib.OpenDBFromPool(q.database.pools[0])
+		defer q.local.Close()
 		return q.withConsumer(ctx, func(ctx context.Context) (err error) {
 			report, err = q.rounds(ctx, progress)
 			return err
@@ -139,7 +152,7 @@ type queueRun struct {
 	cfg      QueueConfig
 	database *postgresWorkload
 	broker   broker
-	agent    agentProcesses
+	local    *sql.DB // the database, for local commits
 	log      *eventLog
 	updates  int // committed transactions that updated a row
 }
@@ -207,7 +220,7 @@ func (q *queueRun) rounds(ctx context.Context, progress io.Writer) (*QueueReport
 		return nil, err
 	}
 	r.CoordinatorRSS = used.rssMiB
-	r.AgentRSS, err = q.agent.agentPeakMiB()
+	r.AgentRSS, err = q.database.agentPeakMiB()
 	return r, err
 }
 
@@ -293,6 +306,9 @@ func (q *queueRun) commit(ctx context.Context, c *client, p *publisher) (err err
 	if p.outbox {
 		return writeOutbox(ctx, q.database.pools[0], e, p.update)
 	}
+	if p.update && q.cfg.Update == UpdateLocal {
+		return q.commitLocally(ctx, e)
+	}
 	id, key, update := newID(), strconv.Itoa(e.key), ""
 	if p.update && q.database.operations != "" {
 		update = fmt.Sprintf(`{"service":%q,"payload":{"op":"credit","amount":1,"account":%d}},`, service(0), e.key+1)
@@ -303,12 +319,31 @@ func (q *queueRun) commit(ctx context.Context, c *client, p *publisher) (err err
 	}
 	status, body, err := q.submit(ctx, c, id,
 		fmt.Sprintf(
-			`{"id":"%v","operations":[%s{"service":%q,"action":"publish","order":"accounts/%s","payload":{"messages":[{%s,"value":%s}]}}]}`,
-			id, update, eventService, key, q.broker.destination(key), e.value))
+			`{"id":"%v","operations":[%s{"service":%q,"action":"publish","order":"accounts/%s","payload":%s}]}`,
+			id, update, eventService, key, q.payload(e)))
 	if err == nil && (status != http.StatusOK || !bytes.Contains(body, []byte(`"committ`))) {
 		err = fmt.Errorf("status %d: %s", status, body)
 	}
 	return err
+}
+
+// commitLocally updates the row in the client's own transaction, whose commit publishes the event.
+func (q *queueRun) commitLocally(ctx context.Context, e *event) error {
+	tx, err := q.local.BeginTx(ctx, nil)
+	if err != nil {
+		return err
+	}
+	if _, err := tx.ExecContext(ctx, updateAccount, 1, e.key+1); err != nil {
+		return errors.Join(err, tx.Rollback())
+	}
+	publish := assent.Operation{Service: eventService, Action: "publish", Order: "accounts/" + strconv.Itoa(e.key), Payload: q.payload(e)}
+	_, err = q.client.Commit(ctx, assent.Local(service(0), tx), assent.Submission{Operations: []assent.Operation{publish}})
+	return err
+}
+
+// payload returns the payload with which the broker's agent publishes an event.
+func (q *queueRun) payload(e *event) json.RawMessage {
+	return fmt.Appendf(nil, `{"messages":[{%s,"value":%s}]}`, q.broker.destination(strconv.Itoa(e.key)), e.value)
 }
 
 // audit checks that the database has every update, and that nothing reached the consumer after the last drain.
@@ -349,7 +384,7 @@ func (r *QueueReport) Print(w io.Writer) {
 		r.Broker, r.Concurrency, r.OrderKeys, r.Payload, r.Nodes, r.Shards, r.Rounds)
 	fmt.Fprintf(w, "the outbox's relay publishes up to %d rows at once, and sleeps %g ms after a poll that finds none\n",
 		r.RelayBatch, r.PollInterval)
-	fmt.Fprintf(w, "Assent updates the row with %s\n", r.Update)
+	fmt.Fprintf(w, "form of the update with Assent: %s\n", r.Update)
 	events := 0
 	for i, c := range []*QueueComparison{&r.WithUpdate, &r.EventOnly} {
 		fmt.Fprintf(w, "\n%-18s %9s %14s %13s %13s\n",
@@ -362,5 +397,8 @@ func (r *QueueReport) Print(w io.Writer) {
 		fmt.Fprintf(w, "  %-16s %9.2f  rounds: %v; times at %.0f events/s\n", "ratio_to_outbox", c.Ratio, c.Ratios, c.PacedRate)
 	}
 	fmt.Fprintf(w, "\n%d events committed, each received in order; %d duplicates\n", events, r.Repeats)
-	fmt.Fprintf(w, "agent memory       %9.0f MiB\ncoordinator memory %9.0f MiB\n", r.AgentRSS, r.CoordinatorRSS)
+	if r.AgentRSS > 0 {
+		fmt.Fprintf(w, "agent memory       %9.0f MiB\n", r.AgentRSS)
+	}
+	fmt.Fprintf(w, "coordinator memory %9.0f MiB\n", r.CoordinatorRSS)
 }

@@ -84,38 +84,30 @@ var sections = []section{
 		ownBenchmarks("PostgreSQL", onePostgres),
 		ownBenchmarks("MySQL", oneMySQL),
 	)},
-	{"Interactive transactions", []benchmark{
-		{
-			"tpcc",
-			command{withServers + "{tpcc} -assent {assent} -dsn {postgres} -rounds 5 -duration 15s -warmup 2s", shortRounds},
-			fromJSON(tpcc),
-			[]row{{"PostgreSQL, like TPC-C, 8 clients", rate, "floor"}, {"PostgreSQL, like TPC-C, 8 clients", allCPUTime, "floor"}},
-		},
+	{"Interactive transactions", []benchmark{tpccBenchmark("tpcc", "PostgreSQL, like TPC-C, 8 clients", "")}},
+	{"One-shot requests that return rows", []benchmark{
+		tpccBenchmark("tpcc-one-shot", "PostgreSQL, like TPC-C, one-shot, 8 clients", " -one-shot"),
 	}},
 	{"Payments and events through agents", []benchmark{
 		{
 			"payments",
-			assentBench("--payments changes,plain --concurrency 256 --participants postgres-agents" + twoPostgres),
+			assentBench("--payments changes,plain --concurrency 256 --participants postgres" + twoPostgres),
 			fromJSON(paymentsWithCPU),
 			rateAndCPU("PostgreSQL declared changes, 256 clients", "plain commits, 64 clients"),
 		},
 		{
-			"hot-account",
+			"hot-account", // its delay is on the link to the agents, so they are separate
 			assentBench("--payments reservations,statements --hot --delay 10ms --concurrency 256 --participants postgres-agents" + twoPostgres),
 			fromJSON(payments),
 			[]row{{"PostgreSQL reservations, hot account, 256 clients", rate, "prepared transactions"}},
 		},
-		reservationsBenchmark("PostgreSQL", " --participants postgres-agents"+twoPostgres),
-		reservationsBenchmark("MariaDB", twoMariaDB),
+		reservationsBenchmark("PostgreSQL", " --participants postgres"+twoPostgres),
+		reservationsBenchmark("MariaDB", " --inside"+twoMariaDB),
 		floorBenchmark("postgres", "PostgreSQL prepared, 16 clients", "--concurrency 16"+twoPostgres),
-		floorBenchmark("mariadb", "MariaDB prepared, 16 clients", "--concurrency 16"+twoMariaDB),
-		floorBenchmark("redis", "Redis, 256 clients", "--concurrency 256 --participants redis --dsn {redis} --dsn {redis}"),
-		{
-			"kafka",
-			assentBench("--participants kafka --dsn {kafka} --outbox {postgres} --update reservations --duration 48s"),
-			fromJSON(broker),
-			[]row{{"A write and a Kafka event", rate, "outbox table"}, {"A write and a Kafka event", delay, "outbox table"}},
-		},
+		floorBenchmark("mariadb", "MariaDB prepared, 16 clients", "--concurrency 16 --inside"+twoMariaDB),
+		floorBenchmark("redis", "Redis, 256 clients", "--concurrency 256 --participants redis --inside --dsn {redis} --dsn {redis}"),
+		kafkaBenchmark("kafka", "A write and a Kafka event", "reservations"),
+		kafkaBenchmark("kafka-local", "A local commit and a Kafka event", "local"),
 	}},
 	{"Optional features", []benchmark{
 		{"tls", assentBench("--tls --token --rounds 15"), fromJSON(protection), []row{{"TLS, tokens, signed calls", rate, "without"}}},
@@ -191,6 +183,16 @@ func rateAndCPU(workload, baseline string) []row {
 func reservationsBenchmark(title, flags string) benchmark {
 	command := assentBench("--payments reservations,loop" + flags)
 	return benchmark{strings.ToLower(title) + "-reservations", command, fromJSON(paymentsWithCPU), rateAndCPU(title+" reservations", "floor")}
+}
+
+func tpccBenchmark(name, workload, flags string) benchmark {
+	c := command{withServers + "{tpcc} -assent {assent} -dsn {postgres} -rounds 5 -duration 15s -warmup 2s" + flags, shortRounds}
+	return benchmark{name, c, fromJSON(tpcc), []row{{workload, rate, "floor"}, {workload, allCPUTime, "floor"}}}
+}
+
+func kafkaBenchmark(name, workload, update string) benchmark {
+	c := assentBench("--participants kafka --inside --dsn {kafka} --outbox {postgres} --duration 48s --update " + update)
+	return benchmark{name, c, fromJSON(broker), []row{{workload, rate, "outbox table"}, {workload, delay, "outbox table"}}}
 }
 
 func floorBenchmark(name, workload, flags string) benchmark {

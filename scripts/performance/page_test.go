@@ -14,7 +14,7 @@ func TestPageAndChartMatchData(t *testing.T) {
 		t.Fatalf("%v: run `make performance`", err)
 	}
 	for _, b := range benchmarks {
-		if r.Figures[b.name] == nil {
+		if _, isNew := r.Changed[b.name]; r.Figures[b.name] == nil && !isNew {
 			t.Errorf("%s has no result: run `make performance ARGS=-resume`", b.name)
 		}
 	}

@@ -102,6 +102,18 @@ func TestUpdateKeepsOtherFiguresAndNamesItsDate(t *testing.T) {
 	}
 }
 
+func TestChangedBenchmarkIsNamedUntilItIsMeasured(t *testing.T) {
+	r := sample()
+	r.Changed = map[string]string{"kafka": "with separate agents", "tpcc": ""}
+	const want = `Measured with separate agents, unlike in [the method](#method): "A write and a Kafka event".`
+	if got := strings.TrimSpace(changeNotes(r)); got != want {
+		t.Errorf("notes = %q, want %q", got, want)
+	}
+	if err := r.update(sample()); err != nil || changeNotes(r) != "" {
+		t.Errorf("after an update: %v, with the notes %q", err, changeNotes(r))
+	}
+}
+
 func TestOrdersAreComparedWithTheirBaselines(t *testing.T) {
 	got := orders([]comparison{
 		{"own", "bare", row{metric: rate}},

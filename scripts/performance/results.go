@@ -18,6 +18,9 @@ type results struct {
 	origin
 	Figures map[string][]figure `json:"figures"`           // by benchmark
 	Updated map[string]string   `json:"updated,omitempty"` // the date of each benchmark that was measured after the run
+	// Changed is written by hand, for each benchmark that was changed or added after its last measurement. The value says
+	// how the saved figures were measured, and is empty for a new benchmark. A new measurement removes the entry.
+	Changed map[string]string `json:"changed,omitempty"`
 }
 
 // origin says where and when something was measured.
@@ -83,7 +86,7 @@ func (r *results) resume() ([]string, error) {
 			saved.Date, saved.Machine)
 	}
 	maps.Copy(r.Figures, saved.Figures)
-	r.Updated = saved.Updated
+	r.Updated, r.Changed = saved.Updated, saved.Changed
 	names := r.missing()
 	if overload, err := loadOverload(); err != nil || overload.origin != r.origin {
 		names = append(names, overloadName)
@@ -101,6 +104,7 @@ func (r *results) update(later *results) error {
 	}
 	for name, figures := range later.Figures {
 		r.Figures[name] = figures
+		delete(r.Changed, name)
 		if later.Date != r.Date {
 			r.Updated[name] = later.Date
 		}

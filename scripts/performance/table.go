@@ -2,7 +2,9 @@ package main
 
 import (
 	"fmt"
+	"maps"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -38,11 +40,26 @@ func withTable(page string, r *results) (string, error) {
 	if !ok {
 		return "", fmt.Errorf("%s has no place for the table: add the lines %q and %q", pageFile, beginMarker, endMarker)
 	}
-	text := table(r)
+	text := table(r) + changeNotes(r)
 	if missing := r.missing(); len(missing) > 0 {
 		text += fmt.Sprintf("\nNot measured yet: %s.\n", strings.Join(missing, ", "))
 	}
 	return before + beginMarker + "\n" + text + "\n" + endMarker + after, nil
+}
+
+// changeNotes lists the workloads whose figures predate a change of their benchmark.
+func changeNotes(r *results) string {
+	workloads := map[string][]string{}
+	for _, b := range benchmarks {
+		if how := r.Changed[b.name]; how != "" {
+			workloads[how] = append(workloads[how], strconv.Quote(b.rows[0].workload))
+		}
+	}
+	var notes strings.Builder
+	for _, how := range slices.Sorted(maps.Keys(workloads)) {
+		fmt.Fprintf(&notes, "\nMeasured %s, unlike in [the method](#method): %s.\n", how, strings.Join(workloads[how], ", "))
+	}
+	return notes.String()
 }
 
 // ratio formats a ratio. Rounds vary by about a tenth, so a smaller difference would only show noise.

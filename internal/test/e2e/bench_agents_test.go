@@ -3,7 +3,9 @@
 package e2e
 
 import (
+	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -40,9 +42,10 @@ func TestBenchDatabasesPassesItsAudit(t *testing.T) {
 	for _, s := range benchDatabases {
 		t.Run(s.kind, func(t *testing.T) {
 			dsn := s.start(t)
-			for range 2 { // the second run has another coordinator, and must replace what the first left behind
-				r := benchReport[bench.Report](t, "--participants", s.kind, "--dsn", dsn, "--dsn", dsn, "--concurrency", "4", "--rounds", "1", "--duration", "400ms", "--warmup", "50ms")
-				if r.Agent != s.kind || r.Transactions == 0 || r.FloorTxnPerSecond <= 0 || r.AgentRSS <= 0 {
+			for _, inside := range []bool{false, true} { // the second run has another coordinator, and must replace what the first left behind
+				r := benchReport[bench.Report](t, "--participants", s.kind, "--dsn", dsn, "--dsn", dsn, "--inside="+strconv.FormatBool(inside),
+					"--concurrency", "4", "--rounds", "1", "--duration", "400ms", "--warmup", "50ms")
+				if r.Agent != s.kind || r.Transactions == 0 || r.FloorTxnPerSecond <= 0 || (r.AgentRSS == 0) != inside {
 					t.Errorf("%+v", r)
 				}
 			}
@@ -162,6 +165,28 @@ func TestBenchBrokersMeasuresAssentAndOutbox(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// The command fails unless its audit passes.
+func TestBenchPublishesWithALocalCommit(t *testing.T) {
+	t.Parallel()
+	r := benchReport[bench.QueueReport](t, "--participants", "nats", "--inside", "--dsn", natstest.Start(t).URL(),
+		"--outbox", pgtest.Start(t).DSN("postgres"), "--update", "local", "--concurrency", "4", "--rounds", "1", "--duration", "800ms", "--warmup", "50ms")
+	if r.WithUpdate.Assent.Events == 0 || r.AgentRSS != 0 {
+		t.Errorf("got %+v, want events, and no separate agent", r)
+	}
+}
+
+// The loop's prepared transactions must not collide in the server. The data directory does not exist yet.
+func TestBenchPaymentsOnOneServer(t *testing.T) {
+	t.Parallel()
+	server := pgtest.Start(t)
+	r := benchReport[bench.PaymentsReport](t, "--participants", "postgres", "--payments", "reservations,loop",
+		"--dsn", server.DSN("postgres"), "--dsn", server.DSN("template1"), "--dir", filepath.Join(t.TempDir(), "new", "data"),
+		"--concurrency", "4", "--rounds", "1", "--duration", "300ms", "--warmup", "50ms")
+	if r.Forms[0].Committed == 0 || r.Forms[1].Committed == 0 || r.AgentRSS != 0 {
+		t.Errorf("got %+v, want commits in both forms, and no separate agent", r)
 	}
 }
 

@@ -38,10 +38,15 @@ var invariants = []invariant{
 		goodsDB, `SELECT warehouse, item, sold, sold * price FROM stock JOIN item ON id = item WHERE sold > 0`,
 	},
 	{
-		"customers have made every payment", `SELECT warehouse, district, customer, count(*), -sum(amount), min(balance)
-			FROM payment GROUP BY 1, 2, 3`,
-		goodsDB, `SELECT warehouse, district, id, payments, balance, balance FROM customer WHERE payments > 0`,
+		"customers have made every payment", `SELECT warehouse, district, customer, count(*), -sum(amount) FROM payment GROUP BY 1, 2, 3`,
+		goodsDB, `SELECT warehouse, district, id, payments, balance FROM customer WHERE payments > 0`,
 	},
+}
+
+// recordedBalances does not hold for one-shot requests, which cannot copy a balance from one database to the other.
+var recordedBalances = invariant{
+	"payments record the balance", `SELECT warehouse, district, customer, min(balance) FROM payment GROUP BY 1, 2, 3`,
+	goodsDB, `SELECT warehouse, district, id, balance FROM customer WHERE payments > 0`,
 }
 
 // audit checks the invariants, and that the databases have exactly the transactions that the clients saw commit.
@@ -51,8 +56,12 @@ func (s *system) audit(ctx context.Context) error {
 		`SELECT (SELECT count(*) FROM orders), (SELECT count(*) FROM payment), (SELECT count(*) FROM pg_prepared_xacts)`,
 		ordersDB, fmt.Sprintf(`SELECT %d, %d, 0`, s.committed[newOrder].Load(), s.committed[payment].Load()),
 	}
+	rules := append(slices.Clip(invariants), commits)
+	if !s.oneShot {
+		rules = append(rules, recordedBalances)
+	}
 	var violations []error
-	for _, rule := range append(slices.Clip(invariants), commits) {
+	for _, rule := range rules {
 		first, firstErr := sortedRows(ctx, s.databases[ordersDB], rule.first)
 		second, secondErr := sortedRows(ctx, s.databases[rule.database], rule.second)
 		if err := errors.Join(firstErr, secondErr); err != nil {

@@ -16,11 +16,12 @@ import (
 
 // The baseline takes as few round trips as two-phase commit allows. Each statement is prepared once for each connection.
 // BEGIN shares the round trip of the first step, and PREPARE TRANSACTION that of the last statements. Both phases run in
-// parallel. The baseline logs no decision, so it could not recover from a crash.
+// parallel, except for the prepares of a one-shot transaction.
+// The baseline logs no decision, so it could not recover from a crash.
 
 // startByHand connects to two new databases.
 func startByHand(ctx context.Context, cfg config) (s *system, stop func(), err error) {
-	s = &system{name: "by hand"}
+	s = &system{name: "by hand", oneShot: cfg.oneShot}
 	if s.databases, err = createDatabases(ctx, cfg, "by_hand"); err != nil {
 		return nil, nil, err
 	}
@@ -126,7 +127,11 @@ func (s *handSession) end(ctx context.Context, failure error) error {
 	case !s.writes:
 		return s.inParallel(func(b *branch) error { return b.exec(ctx, "COMMIT") })
 	}
-	err := s.inParallel(func(b *branch) error {
+	prepareAll := s.inParallel
+	if len(s.branches[goodsDB].queued) > 0 { // rows are still to be locked in both databases; see now
+		prepareAll = s.inTurn
+	}
+	err := prepareAll(func(b *branch) error {
 		_, err := b.send(ctx, "PREPARE TRANSACTION "+b.gid)
 		return err
 	})
@@ -134,6 +139,13 @@ func (s *handSession) end(ctx context.Context, failure error) error {
 		return err
 	}
 	return s.inParallel(func(b *branch) error { return b.exec(ctx, "COMMIT PREPARED "+b.gid) })
+}
+
+func (s *handSession) inTurn(f func(*branch) error) error {
+	if err := f(s.branches[ordersDB]); err != nil {
+		return err
+	}
+	return f(s.branches[goodsDB])
 }
 
 func (s *handSession) inParallel(f func(*branch) error) error {

@@ -23,7 +23,7 @@ type object = map[string]any
 
 // startCoordinated starts a node with default settings, which runs the agents of two new databases.
 func startCoordinated(ctx context.Context, cfg config) (s *system, stop func(), err error) {
-	s = &system{name: "Assent"}
+	s = &system{name: "Assent", oneShot: cfg.oneShot}
 	if s.databases, err = createDatabases(ctx, cfg, "coordinated"); err != nil {
 		return nil, nil, err
 	}
@@ -53,6 +53,9 @@ func startCoordinated(ctx context.Context, cfg config) (s *system, stop func(), 
 	}
 	s.pids = []int{node.Pid()}
 	s.transact = func(ctx context.Context, work func(session) error) error {
+		if cfg.oneShot {
+			return work(oneShotSession{client})
+		}
 		return client.Run(ctx, func(_ context.Context, tx *assent.Tx) error { return work(coordinatedSession{tx}) },
 			assent.Completed(), assent.WithTries(maxAttempts))
 	}
@@ -135,6 +138,11 @@ func (s coordinatedSession) now(ctx context.Context, calls ...call) ([]rows, err
 	if err != nil {
 		return nil, err
 	}
+	return decodeResults(calls, encoded)
+}
+
+// decodeResults returns the rows in the result of each call.
+func decodeResults(calls []call, encoded []json.RawMessage) ([]rows, error) {
 	results := make([]rows, len(calls))
 	for i := range results {
 		var result struct{ Statements [1]struct{ Rows rows } }
@@ -154,11 +162,15 @@ func (s coordinatedSession) atCommit(ctx context.Context, calls ...call) error {
 func (s coordinatedSession) step(ctx context.Context, calls []call, now bool) ([]json.RawMessage, error) {
 	step := make([]assent.StepOperation, len(calls))
 	for i, c := range calls {
-		payload := object{"op": c.name}
-		for n, p := range c.params {
-			payload[p.name] = c.args[n]
-		}
-		step[i] = assent.StepOperation{Operation: assent.Operation{Service: databaseNames[c.database], Payload: payload}, Now: now}
+		step[i] = assent.StepOperation{Operation: c.forAssent(), Now: now}
 	}
 	return s.tx.Do(ctx, step...)
+}
+
+func (c call) forAssent() assent.Operation {
+	payload := object{"op": c.name}
+	for n, p := range c.params {
+		payload[p.name] = c.args[n]
+	}
+	return assent.Operation{Service: databaseNames[c.database], Payload: payload}
 }

@@ -1,6 +1,7 @@
 // Command tpcc measures a mix of interactive transactions that resembles TPC-C, on two PostgreSQL databases. It runs the
 // same transactions through Assent and through hand-written two-phase commit, in alternating rounds. It then audits both
-// pairs of databases, and prints a report in JSON. `make performance ARGS=tpcc` runs it.
+// pairs of databases, and prints a report in JSON. `make performance ARGS=tpcc` runs it. With -one-shot, each transaction
+// is a single request instead (one_shot.go).
 //
 //	                                   +--> coordinated.go --> a node with two agents --> orders, goods
 //	main.go --> mix.go, operations.go -+                                                  (schema.go, audit.go)
@@ -27,6 +28,7 @@ import (
 type config struct {
 	binary, dsn      string
 	size             size
+	oneShot          bool
 	clients, rounds  int
 	duration, warmup time.Duration
 }
@@ -50,6 +52,7 @@ func main() {
 	flag.IntVar(&cfg.rounds, "rounds", 3, "the number of rounds of each system")
 	flag.DurationVar(&cfg.duration, "duration", 15*time.Second, "the time for all rounds of one system")
 	flag.DurationVar(&cfg.warmup, "warmup", 2*time.Second, "the time for which each system runs before the first round")
+	flag.BoolVar(&cfg.oneShot, "one-shot", false, "send each transaction as a whole, and not in steps")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	r, err := compare(ctx, cfg)
@@ -69,6 +72,7 @@ func main() {
 type system struct {
 	name      string
 	databases databases
+	oneShot   bool
 	// transact runs work atomically, and returns once both databases have committed. It may run work several times.
 	transact func(ctx context.Context, work func(session) error) error
 	pids     []int // its processes, besides this one and the server's
@@ -155,7 +159,11 @@ func (s *system) next(ctx context.Context, size size) error {
 	seed := s.started.Add(1)
 	kind := kindOf(seed)
 	err := s.transact(ctx, func(tx session) error {
-		return terminal{tx, rand.New(rand.NewPCG(seed, 0)), size}.run(ctx, kind)
+		t := terminal{tx, rand.New(rand.NewPCG(seed, 0)), size}
+		if s.oneShot {
+			return t.runInOneShot(ctx, kind)
+		}
+		return t.run(ctx, kind)
 	})
 	switch {
 	case err == nil:

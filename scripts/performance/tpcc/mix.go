@@ -67,9 +67,9 @@ func (t terminal) run(ctx context.Context, k kind) error {
 	return err
 }
 
-func (t terminal) placeOrder(ctx context.Context, w, d int) error {
-	c, lines := t.popularCustomer(), t.between(minLines, maxLines)
-	var ids, counts []int
+// fillCart returns the items of an order, and the quantity of each.
+func (t terminal) fillCart() (ids, counts []int) {
+	lines := t.between(minLines, maxLines)
 	for len(ids) < lines {
 		if id := t.nonUniform(1023, t.size.items); !slices.Contains(ids, id) {
 			ids, counts = append(ids, id), append(counts, t.between(1, 10))
@@ -79,6 +79,13 @@ func (t terminal) placeOrder(ctx context.Context, w, d int) error {
 	if t.between(1, 100) == 1 {
 		ids[lines-1] = t.size.items + 1
 	}
+	return ids, counts
+}
+
+func (t terminal) placeOrder(ctx context.Context, w, d int) error {
+	c := t.popularCustomer()
+	ids, counts := t.fillCart()
+	lines := len(ids)
 	results, err := t.tx.now(ctx,
 		readTax.with(w), drawOrder.with(w, d), readCustomer.with(w, d, c), readPrices.with(ids), takeStock.with(w, ids, counts))
 	if err != nil {

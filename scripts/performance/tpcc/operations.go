@@ -51,6 +51,21 @@ var (
 		params: []param{warehouse, district, order, items, quantities, {"amounts", "integer[]"}},
 		sql:    `INSERT INTO line SELECT $1, $2, $3, * FROM unnest($4::int[], $5::int[], $6::int[])`,
 	}
+	// A one-shot request cannot use the result of drawOrder, so these three read the order's number again.
+	addDrawnOrder = &operation{
+		name: "add_drawn_order", database: ordersDB, params: []param{warehouse, district, customer, {"lines", "integer"}}, lock: districtKey,
+		sql: `INSERT INTO orders SELECT warehouse, id, last_order, $3, $4 FROM district WHERE warehouse = $1 AND id = $2`,
+	}
+	queueDrawnDelivery = &operation{
+		name: "queue_drawn_delivery", database: ordersDB, params: []param{warehouse, district}, lock: districtKey,
+		sql: `INSERT INTO undelivered SELECT warehouse, id, last_order FROM district WHERE warehouse = $1 AND id = $2`,
+	}
+	addDrawnLines = &operation{
+		name: "add_drawn_lines", database: ordersDB, lock: districtKey,
+		params: []param{warehouse, district, items, quantities, {"amounts", "integer[]"}},
+		sql: `INSERT INTO line SELECT warehouse, id, last_order, wanted.*
+			FROM district, unnest($3::int[], $4::int[], $5::int[]) AS wanted WHERE warehouse = $1 AND id = $2`,
+	}
 	creditWarehouse = &operation{
 		name: "credit_warehouse", database: ordersDB, params: []param{warehouse, amount}, lock: []string{"warehouse/{warehouse}"},
 		sql:    `UPDATE warehouse SET received = received + $2 WHERE id = $1`,
@@ -101,7 +116,7 @@ var (
 
 var operations = []*operation{
 	readTax, drawOrder, addOrder, queueDelivery, addLines, creditWarehouse, creditDistrict, addPayment, readLastOrder,
-	findCustomers, readCustomer, debitCustomer, readPrices, takeStock,
+	findCustomers, readCustomer, debitCustomer, readPrices, takeStock, addDrawnOrder, queueDrawnDelivery, addDrawnLines,
 }
 
 // call is an operation with an argument for each parameter. An argument is an int, an []int or a string.

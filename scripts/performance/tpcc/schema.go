@@ -61,6 +61,9 @@ var schemas = [...]string{
 		ANALYZE item, stock, customer`,
 }
 
+// price returns the price that the schema gives an item.
+func price(item int) int { return 100 + item*37%9900 }
+
 // createDatabases creates and fills a pair of databases, whose names begin with prefix.
 func createDatabases(ctx context.Context, cfg config, prefix string) (created databases, err error) {
 	address, err := url.Parse(cfg.dsn)

@@ -21,14 +21,17 @@ func smallConfig(t *testing.T) config {
 }
 
 func TestBothSystemsPassTheAudit(t *testing.T) {
-	cfg := smallConfig(t)
-	cfg.binary = filepath.Join(t.TempDir(), "assent")
-	if out, err := exec.Command("go", "build", "-ldflags=-s", "-o", cfg.binary, "github.com/assent-tx/assent/cmd/assent").CombinedOutput(); err != nil {
+	binary := filepath.Join(t.TempDir(), "assent")
+	if out, err := exec.Command("go", "build", "-ldflags=-s", "-o", binary, "github.com/assent-tx/assent/cmd/assent").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	r, err := compare(t.Context(), cfg)
-	if err != nil || min(r.Assent.PerSecond, r.Assent.CPUMs, r.ByHand.PerSecond, r.ByHand.CPUMs) <= 0 {
-		t.Errorf("got %+v, %v; want positive figures", r, err)
+	for _, oneShot := range []bool{false, true} {
+		cfg := smallConfig(t)
+		cfg.binary, cfg.oneShot = binary, oneShot
+		r, err := compare(t.Context(), cfg)
+		if err != nil || min(r.Assent.PerSecond, r.Assent.CPUMs, r.ByHand.PerSecond, r.ByHand.CPUMs) <= 0 {
+			t.Errorf("one-shot %t: got %+v, %v; want positive figures", oneShot, r, err)
+		}
 	}
 }
 
@@ -46,6 +49,7 @@ func TestAuditFindsEachKindOfDamage(t *testing.T) {
 		damage, violation string
 	}{
 		{goodsDB, `UPDATE stock SET sold = sold + 1 WHERE item = 1`, "the stock has supplied"},
+		{ordersDB, `UPDATE payment SET balance = 0`, "record the balance"},
 		{goodsDB, `UPDATE customer SET balance = 0`, "customers have made"},
 		{ordersDB, `UPDATE warehouse SET received = 0`, "warehouses and districts"},
 		{ordersDB, `UPDATE district SET received = received + 1`, "districts have received their"},
