@@ -80,6 +80,8 @@ func TestAgentSuiteOnASharedServer(t *testing.T) {
 		"a batch has the limits on results":            batchHasTheLimitsOnResults,
 		"last writes are refused at their position":    lastWritesAreRefusedAtTheirPosition,
 		"lists follow a changed column":                listsFollowAChangedColumn,
+		"lists of enums skip the fast path":            listsOfEnumsSkipTheFastPath,
+		"text never arrives in another encoding":       textNeverArrivesInAnotherEncoding,
 		"an opening skips the work of an ended branch": openingSkipsTheWorkOfAnEndedBranch,
 		"one-shot branches keep their level":           oneShotBranchesKeepTheirLevel,
 		"a failed savepoint loses the branch":          failedSavepointLosesTheBranch,

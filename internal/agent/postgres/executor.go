@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
+	"github.com/assent-tx/assent/internal/sdk/agentlink"
 )
 
 // executor runs the statements of a call's operations. It sends them in batches, each in one round trip with the connection's
@@ -37,6 +38,7 @@ type executor struct {
 type sentStatement struct {
 	*sqlagent.Statement
 	guessed []parameter // see listTypes.bind
+	checked bool        // checkEncoding follows the statement
 }
 
 // run executes operations[first:], and returns the results that precede the first failure. It stops early once they have more
@@ -102,7 +104,7 @@ func (x *executor) sendBatch(ctx context.Context) error {
 	x.trip = newPipelineTrip(pg)
 	for err == nil { // a statement that cannot be bound begins the next batch, where it gets its error
 		s := x.unsent[0]
-		x.add(sentStatement{s, guessed}, args)
+		x.add(sentStatement{Statement: s, guessed: guessed}, args)
 		if x.unsent = x.unsent[1:]; len(x.unsent) == 0 || callsSetConfig(s.SQL) {
 			break
 		}
@@ -122,8 +124,22 @@ func (x *executor) describe(ctx context.Context, s *sqlagent.Statement) ([][]byt
 	if err != nil {
 		return nil, err
 	}
-	x.lists.learn(x.conn, s.SQL, description.ParamOIDs)
-	return arguments(ctx, x.conn, s, description.ParamOIDs)
+	parameters := make([]parameter, len(description.ParamOIDs))
+	for i, kind := range description.ParamOIDs {
+		p := &parameters[i]
+		if p.form, p.builtIn = formOfBuiltIn(x.conn, kind); !p.builtIn && i < len(s.Args) && isList(s.Args[i]) {
+			if p.form, err = formOfType(ctx, x.conn, kind); err != nil {
+				return nil, err
+			}
+		}
+	}
+	x.lists.learn(s.SQL, parameters)
+	return encodeArguments(s, func(i int) (listForm, error) {
+		if i >= len(parameters) {
+			return asJSON, nil // too many arguments; the server will report that
+		}
+		return parameters[i].form, nil
+	})
 }
 
 var (
@@ -132,6 +148,10 @@ var (
 )
 
 func (x *executor) add(s sentStatement, args [][]byte) {
+	if len(x.sent) > 0 && dependsOnEncoding(s.SQL, args) {
+		x.sent[len(x.sent)-1].checked = true
+		x.trip.unnamed(&agentlink.Statement{SQL: checkEncoding})
+	}
 	x.sent = append(x.sent, s)
 	x.trip.put(&pgproto3.Parse{Query: s.SQL})
 	if s.guessed != nil {
@@ -166,6 +186,13 @@ func (x *executor) read(s sentStatement, r *sqlagent.StatementResult) (succeeded
 	succeeded = x.trip.next()
 	if r.RowCount == 0 { // no rows were returned
 		r.RowCount = pgconn.NewCommandTag(x.trip.tag).RowsAffected()
+	}
+	if succeeded && s.checked {
+		x.trip.onRow = nil
+		succeeded = x.trip.next()
+		if sqlState(x.trip.failure) == divisionByZero {
+			x.trip.failure = errChangedEncoding
+		}
 	}
 	return succeeded, rejected
 }

@@ -4,6 +4,7 @@ package postgres
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/assent-tx/assent/internal/agent/sqlagent"
 	"github.com/assent-tx/assent/internal/sdk/agentlink"
 	"github.com/assent-tx/assent/internal/test/support/metrictest"
 	"github.com/assent-tx/assent/internal/test/support/testkit"
@@ -109,6 +111,7 @@ func listsFollowAChangedColumn(t *testing.T, b *fixture) {
 	}{
 		"one-shot": {0, []string{op(read1)}}, "fast path": {0, nil}, "first execute": {1, nil},
 		"later execute": {2, []string{op(take5)}}, "last write": {1, []string{op(take5)}},
+		"first write after a query": {2, []string{op(read1)}},
 	} {
 		dsn := b.database(t)
 		a, db := start(t, dsn, nil), open(t, dsn)
@@ -121,6 +124,43 @@ func listsFollowAChangedColumn(t *testing.T, b *fixture) {
 				t.Errorf("%s: a column of the type %s has %s, want %s", name, step[0], got, step[1])
 			}
 		}
+	}
+}
+
+// The fast path sends a list as JSON, so it must not keep trying a parameter that is an array.
+func listsOfEnumsSkipTheFastPath(t *testing.T, b *fixture) {
+	dsn := b.database(t)
+	db := open(t, dsn)
+	mustExec(t, db, `CREATE TYPE mood AS ENUM ('calm'); CREATE TABLE moods (list mood[])`)
+	a := start(t, dsn, nil)
+	const insert = `INSERT INTO moods VALUES ($1::mood[])`
+	for range 2 {
+		a.runBranch(t, 0, "yes", op(`{"sql":"`+insert+`","args":[["calm"]]}`))
+	}
+	if !a.worker.lists.mayTakeArray(&sqlagent.Statement{SQL: insert, Args: []json.RawMessage{[]byte(`["calm"]`)}}) {
+		t.Error("the agent has not learned that the parameter is an array")
+	}
+}
+
+// The server reports the encoding only at the end of a batch, when a function may have restored it.
+func textNeverArrivesInAnotherEncoding(t *testing.T, b *fixture) {
+	dsn := b.database(t)
+	db := open(t, dsn)
+	mustExec(t, db, `CREATE FUNCTION recode(name text) RETURNS text LANGUAGE sql AS $$SELECT set_config('client_encoding', name, true)$$`)
+	a := start(t, dsn, nil)
+	recode := func(name string) string { return sqlOp(`UPDATE account SET note = recode('` + name + `') WHERE id = 1`) }
+	for _, insert := range []string{
+		sqlOp(`INSERT INTO effect (marker) VALUES ('é')`), op(`{"sql":"INSERT INTO effect (marker) VALUES ($1)","args":["é"]}`),
+	} {
+		for now := range 2 {
+			id, payloads := newID(), []string{op(read1), recode("LATIN1"), insert, recode("UTF8")}
+			a.executeEach(t, id, payloads[:now]...)
+			vote(t, a, prepareRest(id, now, payloads...), "no", "operations[1].statements[0]: it changes client_encoding")
+			a.runBranch(t, now, "yes", op(read1), recode("UTF8"), insert, recode("UTF8"))
+		}
+	}
+	if got := queryValue[string](t, db, `SELECT string_agg(marker, '') FROM effect`); got != "éééé" {
+		t.Errorf("the table has %q", got)
 	}
 }
 

@@ -14,9 +14,6 @@ import (
 // the connection's queue, and share the round trip of PREPARE TRANSACTION. The server skips that command if one of them fails.
 // A statement with an expectation cannot wait there, because nothing unchecked may be prepared.
 
-// checkEncoding is usesUTF8 as a statement, for writes whose triggers may change the encoding.
-const checkEncoding = `SELECT 1 / (pg_catalog.current_setting('client_encoding') IN ('UTF8', 'UNICODE'))::int`
-
 // queueLastWrites queues the statements of operations[first:] if all of them qualify, and reports whether it has. It counts
 // the vote once they have run.
 func (w *worker) queueLastWrites(ctx context.Context, tx *sql.Tx, operations []*sqlagent.Operation, first int) (queued bool) {
@@ -28,6 +25,9 @@ func (w *worker) queueLastWrites(ctx context.Context, tx *sql.Tx, operations []*
 			args, _, err := w.lists.bind(s, false)
 			if err != nil || s.Expect != nil || w.texts.get(textKey{s.SQL, -1}) == "" {
 				return false
+			}
+			if len(writes) > 0 && dependsOnEncoding(s.SQL, args) {
+				writes = append(writes, w.queuedEncodingCheck(tx, last))
 			}
 			last = sqlagent.StatementError{Operation: first + n, Statement: i}
 			writes = append(writes, w.queuedWrite(tx, last, agentlink.Statement{SQL: s.SQL, Params: args}, nil))
@@ -42,7 +42,7 @@ func (w *worker) queueLastWrites(ctx context.Context, tx *sql.Tx, operations []*
 			return nil
 		}
 		if !w.schema.refreshed(ctx, conn.PgConn()).noFunctions {
-			writes = append(writes, w.queuedWrite(tx, last, agentlink.Statement{SQL: checkEncoding}, errChangedEncoding))
+			writes = append(writes, w.queuedEncodingCheck(tx, last))
 		}
 		writes[len(writes)-1].Then = func(agentlink.Response) { w.countVote(nil) }
 		state.queue.commands = append(state.queue.commands, writes...)
@@ -51,6 +51,11 @@ func (w *worker) queueLastWrites(ctx context.Context, tx *sql.Tx, operations []*
 		return nil
 	})
 	return queued
+}
+
+// queuedEncodingCheck returns a command that fails if the encoding has changed, and then blames the statement at a position.
+func (w *worker) queuedEncodingCheck(tx *sql.Tx, at sqlagent.StatementError) queuedCommand {
+	return w.queuedWrite(tx, at, agentlink.Statement{SQL: checkEncoding}, errChangedEncoding)
 }
 
 // queuedWrite returns a command whose failure is classified like that of the statement at a position. If instead is not nil,

@@ -71,18 +71,16 @@ func (l *listTypes) lookUp(text string) (known []parameter, found bool) {
 	return known, found
 }
 
-// learn takes the types that the server has described.
-func (l *listTypes) learn(conn *pgx.Conn, text string, kinds []uint32) {
+// learn takes the parameters that the server has described, and notes which of them the statement casts.
+func (l *listTypes) learn(text string, parameters []parameter) {
 	if known, found := l.lookUp(text); found && known == nil || len(text) > maxTextBytes {
 		return
 	}
-	parameters := make([]parameter, len(kinds))
-	for i, kind := range kinds {
-		parameters[i].form, parameters[i].builtIn = formOfBuiltIn(conn, kind)
+	for i := range parameters {
 		parameters[i].cast = true
 	}
 	for _, use := range placeholderAndCast.FindAllStringSubmatch(code(text), -1) {
-		if n, _ := strconv.Atoi(use[1]); n >= 1 && n <= len(kinds) && use[2] == "" {
+		if n, _ := strconv.Atoi(use[1]); n >= 1 && n <= len(parameters) && use[2] == "" {
 			parameters[n-1].cast = false
 		}
 	}

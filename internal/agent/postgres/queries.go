@@ -42,8 +42,9 @@ const wroteNothing = `WITH held AS (SELECT * FROM pg_catalog.pg_lock_status() WH
 
 // watchQueries must precede a branch's next operations. first says whether they are its first, and queries whether they
 // look like queries. watchQueries queues the statements for savepoints that must run before those operations. It also
-// reports whether the branch has had only queries so far, including those operations.
-func watchQueries(ctx context.Context, tx *sql.Tx, first, queries bool) (only bool, err error) {
+// reports whether the branch has had only queries so far, including those operations, and whether those operations end the
+// savepoint. That also ends every later savepoint, such as the one with which the SDK would undo this call.
+func watchQueries(ctx context.Context, tx *sql.Tx, first, queries bool) (only, released bool, err error) {
 	err = withConn(ctx, tx, func(_ context.Context, conn *pgx.Conn) error {
 		state := stateOf(conn.PgConn())
 		querying := state.queryingTx == tx
@@ -54,10 +55,11 @@ func watchQueries(ctx context.Context, tx *sql.Tx, first, queries bool) (only bo
 		case !only && querying:
 			state.queryingTx = nil
 			state.queue.addTexts(keepQueries)
+			released = true
 		}
 		return nil
 	})
-	return only, err
+	return only, released, err
 }
 
 // endQueries ends the savepoints of a branch that has had only queries, and reports whether they have written nothing.

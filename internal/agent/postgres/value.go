@@ -5,9 +5,11 @@ import (
 	"context"
 	"encoding/hex"
 	"encoding/json"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
+	"unicode"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -25,6 +27,15 @@ const clientEncoding = "client_encoding"
 func usesUTF8(pg *pgconn.PgConn) bool {
 	encoding := strings.ToUpper(strings.ReplaceAll(pg.ParameterStatus(clientEncoding), "-", ""))
 	return encoding == "" || encoding == "UTF8" || encoding == "UNICODE" // a proxy may not report it
+}
+
+// checkEncoding is usesUTF8 as a statement, for use within a round trip. A function may change the encoding.
+const checkEncoding = `SELECT 1 / (pg_catalog.current_setting('client_encoding') IN ('UTF8', 'UNICODE'))::int`
+
+// dependsOnEncoding reports whether a statement or its arguments have a byte that is not ASCII.
+func dependsOnEncoding(text string, args [][]byte) bool {
+	notASCII := func(r rune) bool { return r > unicode.MaxASCII }
+	return strings.ContainsFunc(text, notASCII) || slices.ContainsFunc(args, func(arg []byte) bool { return bytes.ContainsFunc(arg, notASCII) })
 }
 
 // encodeValue encodes a value as JSON. Numbers, booleans and JSON keep their type, and numbers keep the
