@@ -50,7 +50,7 @@ final class AdvicePlacement implements SmartInstantiationAwareBeanPostProcessor 
     for (Advisor advisor : proxy.getAdvisors()) {
       if (advisor instanceof PointcutAdvisor caching && advisor.getAdvice() instanceof CacheInterceptor original
           && AnnotatedMethod.occursIn(AopProxyUtils.ultimateTargetClass(proxy))) {
-        proxy.replaceAdvisor(advisor, new DefaultPointcutAdvisor(caching.getPointcut(), new CacheAdvice(original, beans)));
+        proxy.replaceAdvisor(advisor, new DefaultPointcutAdvisor(caching.getPointcut(), new CacheAdvice(original, proxy, beans)));
       }
     }
   }

@@ -1,26 +1,39 @@
 package io.github.assenttx.spring;
 
+import java.lang.reflect.Method;
+import java.util.List;
+import java.util.Map;
 import java.util.Objects;
+import java.util.concurrent.ConcurrentHashMap;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.aopalliance.intercept.MethodInvocation;
 import org.jspecify.annotations.Nullable;
+import org.springframework.aop.framework.Advised;
+import org.springframework.aop.framework.DefaultAdvisorChainFactory;
 import org.springframework.aop.support.AopUtils;
 import org.springframework.beans.factory.BeanFactory;
 import org.springframework.cache.Cache;
 import org.springframework.cache.interceptor.CacheInterceptor;
-import org.springframework.util.function.SingletonSupplier;
+import org.springframework.transaction.interceptor.TransactionInterceptor;
 
 /**
  * Takes the place of Spring's cache advice in a bean with Assent's annotations, and turns the puts and evictions of such a method into
  * {@link CacheChanges}. An order of the advice could not achieve that, because an action's transaction begins outside its proxy.
+ *
+ * <p>A cache may take its tenant from the thread, where the application's advice sets it. If that advice returns before the transaction
+ * ends, a deferred change reaches another tenant or none. So such a method only evicts; see {@link Evicting}.
  */
 final class CacheAdvice implements MethodInterceptor {
   private final CacheInterceptor original;
-  private final SingletonSupplier<CacheInterceptor> deferring;
+  private final Advised proxy;
+  private final BeanFactory beans;
+  private final CacheCheck cacheCheck = new CacheCheck();
+  private final Map<Method, CacheInterceptor> interceptors = new ConcurrentHashMap<>();
 
-  CacheAdvice(CacheInterceptor original, BeanFactory beans) {
+  CacheAdvice(CacheInterceptor original, Advised proxy, BeanFactory beans) {
     this.original = original;
-    this.deferring = SingletonSupplier.of(() -> new Deferring(original, beans));
+    this.proxy = proxy;
+    this.beans = beans;
   }
 
   @Override
@@ -29,19 +42,38 @@ final class CacheAdvice implements MethodInterceptor {
     Class<?> type = AopUtils.getTargetClass(Objects.requireNonNull(invocation.getThis()));
     boolean defers = changes != null && changes.belongTo(AopUtils.getMostSpecificMethod(invocation.getMethod(), type))
         && original.getCacheResolver() != null; // which is missing until the application has started
-    return (defers ? deferring.obtain() : original).invoke(invocation);
+    return (defers ? interceptors.computeIfAbsent(invocation.getMethod(), method -> choose(method, type)) : original).invoke(invocation);
   }
 
-  /** An eviction is {@code immediate} if its annotation asks for it before the invocation. */
+  private CacheInterceptor choose(Method method, Class<?> type) {
+    if (original.getClass() != CacheInterceptor.class) { // a copy would lack its overrides, which may select the tenant's cache
+      cacheCheck.warn(method, original.getClass().getName() + " extends CacheInterceptor: use a CacheResolver instead, or move the "
+          + "annotation to the caller");
+      return original;
+    }
+    CacheInterceptor copy = followsAssentDirectly(method, type) ? new Deferring() : new Evicting(method, cacheCheck);
+    copy.configure(original::getErrorHandler, original::getKeyGenerator, original::getCacheResolver, null);
+    copy.setCacheOperationSource(original.getCacheOperationSource());
+    copy.setBeanFactory(beans);
+    copy.afterSingletonsInstantiated();
+    return copy;
+  }
+
+  /** Returns whether at most {@code @Transactional} lies between Assent's advice and this one. An action has no advice of Assent. */
+  private boolean followsAssentDirectly(Method method, Class<?> type) {
+    List<Object> chain = new DefaultAdvisorChainFactory().getInterceptorsAndDynamicInterceptionAdvice(proxy, method, type).stream()
+        .filter(advice -> !(advice instanceof TransactionInterceptor)).toList();
+    int position = chain.indexOf(this);
+    return position > 0 && chain.get(position - 1) instanceof AssentInterceptor;
+  }
+
+  private static void defer(Runnable apply, Runnable invalidate) {
+    Objects.requireNonNull(CacheChanges.current()).add(apply, invalidate);
+  }
+
+  /** Changes the cache after the commit. An eviction is {@code immediate} if its annotation asks for it before the invocation. */
   private static final class Deferring extends CacheInterceptor {
     private static final long serialVersionUID = 1;
-
-    Deferring(CacheInterceptor original, BeanFactory beans) {
-      configure(original::getErrorHandler, original::getKeyGenerator, original::getCacheResolver, null);
-      setCacheOperationSource(original.getCacheOperationSource());
-      setBeanFactory(beans);
-      afterSingletonsInstantiated();
-    }
 
     @Override
     protected void doPut(Cache cache, Object key, @Nullable Object value) {
@@ -65,9 +97,51 @@ final class CacheAdvice implements MethodInterceptor {
         defer(eviction, eviction);
       }
     }
+  }
 
-    private static void defer(Runnable apply, Runnable invalidate) {
-      Objects.requireNonNull(CacheChanges.current()).add(apply, invalidate);
+  /**
+   * Evicts at once, while the thread has its tenant, and again after the commit, because another request may have restored the old value.
+   * A put becomes an eviction, which is harmless for any tenant and any outcome.
+   */
+  private static final class Evicting extends CacheInterceptor {
+    private static final long serialVersionUID = 1;
+
+    private final transient Method method;
+    private final transient CacheCheck cacheCheck;
+
+    Evicting(Method method, CacheCheck cacheCheck) {
+      this.method = method;
+      this.cacheCheck = cacheCheck;
+    }
+
+    @Override
+    protected void doPut(Cache cache, Object key, @Nullable Object value) {
+      doEvict(cache, key, false);
+    }
+
+    @Override
+    protected void doEvict(Cache cache, Object key, boolean immediate) {
+      super.doEvict(cache, key, true); // or else a transaction-aware cache would defer it
+      repeatAfterCommit(() -> cache.evictIfPresent(key));
+    }
+
+    @Override
+    protected void doClear(Cache cache, boolean immediate) {
+      super.doClear(cache, true);
+      repeatAfterCommit(cache::invalidate);
+    }
+
+    /** A cache that requires a tenant fails here at every call, so the failure is logged only once. */
+    private void repeatAfterCommit(Runnable eviction) {
+      Runnable attempt = () -> {
+        try {
+          eviction.run();
+        } catch (RuntimeException e) {
+          cacheCheck.warn(method, "the second eviction, after the commit, failed with " + e.getClass().getName()
+              + ": if the cache takes its tenant from the thread, put the tenant into the key instead");
+        }
+      };
+      defer(attempt, attempt);
     }
   }
 }

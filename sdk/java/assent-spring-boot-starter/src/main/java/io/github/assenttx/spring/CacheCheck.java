@@ -27,7 +27,7 @@ final class CacheCheck {
     }
   }
 
-  private void warn(Method method, String cause) {
+  void warn(Method method, String cause) {
     warnings.log("CACHE_BEFORE_OUTCOME: " + ClassUtils.getQualifiedMethodName(method) + " changes its cache before its transaction is "
         + "decided, so the cache can keep an aborted or stale value. The reason is that " + cause);
   }

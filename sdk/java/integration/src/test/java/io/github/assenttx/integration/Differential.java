@@ -380,7 +380,7 @@ abstract class Differential implements AutoCloseable {
   }
 
   /** Waits until every transaction has ended at all its services, and the application has returned its connections. */
-  private void awaitEnd() throws Exception {
+  final void awaitEnd() throws Exception {
     URI latest = URI.create(servers.coordinator.url() + "/v1/transactions?newest_first=true&page_size=4");
     HttpRequest open = HttpRequest.newBuilder(latest).build();
     Instant deadline = Instant.now().plusSeconds(60);
