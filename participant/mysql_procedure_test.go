@@ -58,7 +58,8 @@ func newProcedureBank(t *testing.T, s *mysqltest.Server, xa bool) *procedureBank
 		}
 		if !xa {
 			debit500 := func(ctx context.Context, tx *sql.Tx, _ participant.Branch) error { return b.debit(ctx, tx, "500") }
-			c.Handler = handler{commit: debit500, rollback: debit500,
+			c.Handler = handler{
+				commit: debit500, rollback: debit500,
 				prepare: func(ctx context.Context, tx *sql.Tx, branch participant.Branch) ([]json.RawMessage, error) {
 					return nil, b.debit(ctx, tx, string(branch.Operations[0]))
 				},

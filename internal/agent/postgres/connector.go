@@ -74,7 +74,7 @@ func (c driverConn) BeginTx(ctx context.Context, options driver.TxOptions) (driv
 // driverTx leaves the queue empty when its transaction ends.
 type driverTx struct {
 	driver.Tx
-	ctx context.Context // the methods of driver.Tx take none
+	ctx context.Context //nolint:containedctx // the methods of driver.Tx take none
 	pg  *pgconn.PgConn
 }
 
@@ -95,7 +95,7 @@ func (tx driverTx) Rollback() error {
 
 // queuedTx ends a transaction that pgx has not begun. If that fails, the pool discards a session that is still in the transaction.
 type queuedTx struct {
-	ctx context.Context
+	ctx context.Context //nolint:containedctx // as in driverTx
 	pg  *pgconn.PgConn
 }
 

@@ -34,12 +34,15 @@ func steps(list ...step) step {
 func order(id string) step {
 	return func(ctx context.Context, w *Work) error { return w.order(ctx, id) }
 }
+
 func store(id string) step {
 	return func(ctx context.Context, w *Work) error { return w.store(ctx, id) }
 }
+
 func pay(item string) step {
 	return func(ctx context.Context, w *Work) error { return w.Pay(ctx, item) }
 }
+
 func read(query string) step {
 	return func(ctx context.Context, w *Work) error { return w.read(ctx, query) }
 }
