@@ -28,7 +28,7 @@ import (
 
 // Config holds the limits of a Transport. Zero values take the defaults.
 type Config struct {
-	MaxIdleConns    int           // idle connections kept per host. Default 2,048
+	MaxIdleConns    int           // idle connections kept per host. Default 4,096
 	DialTimeout     time.Duration // per connect, excluding the TLS handshake. Default 2s
 	IdleConnTimeout time.Duration // how long an idle connection is kept. Default 60s
 	TLS             *tls.Config   // for https endpoints; nil means the system's roots
@@ -62,7 +62,7 @@ func (c Config) withDefaults() Config {
 	if c.MaxIdleConns <= 0 {
 		// With a limit of 256, about 600 clients cause constant reconnects, which cost a third of the
 		// throughput.
-		c.MaxIdleConns = 2048
+		c.MaxIdleConns = 4096 // a transaction may have that many branches, whose services may share a host
 	}
 	if c.DialTimeout <= 0 {
 		c.DialTimeout = 2 * time.Second
