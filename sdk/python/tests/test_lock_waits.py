@@ -12,10 +12,11 @@ from sqlalchemy import create_engine, text
 from sqlalchemy.ext.asyncio import create_async_engine
 from support import driver_url, eventually, free_ports, query, temporary_database
 
-from assent_tx import Aborted, Client, Operation, Participant
+from assent_tx import Aborted, Client, Operation, Participant, _lock_watch
 from assent_tx.sqlalchemy import AsyncSQLAlchemy, SQLAlchemy
 
 LOCK_TIMEOUT = 0.1
+UNCHECKED_LIMIT = 1.5
 SLOTS = 3
 FUNCTION = """CREATE FUNCTION try_note(note text) RETURNS void LANGUAGE plpgsql AS
     'BEGIN INSERT INTO note VALUES (note); EXCEPTION WHEN OTHERS THEN END'"""
@@ -111,3 +112,47 @@ def test_a_failed_check_is_logged_and_loses_no_write(restricted, endpoints, capl
             eventually(lambda: "permission denied" in caplog.text)
         call.result()
     assert (query(url, "SELECT text FROM note"), caplog.text.count("cannot end an overdue lock wait")) == (["a"], 1)
+
+
+@pytest.fixture
+def hanging_checks(database, monkeypatch):
+    """Keeps every check from ending, as a pooler without a free server connection does."""
+    monkeypatch.setattr(_lock_watch, "_UNCHECKED_LIMIT", UNCHECKED_LIMIT)
+    monkeypatch.setattr(_lock_watch, "_SLOW_CHECK", LOCK_TIMEOUT)
+    monkeypatch.setattr(_lock_watch, "_LOG_INTERVAL", 0)
+    original = query(database, "SELECT pg_get_functiondef('assent_v1.cancel_overdue'::regproc)")[0]
+    with psycopg.connect(database, autocommit=True) as holder:
+        holder.execute("SELECT pg_advisory_lock(1)")
+        holder.execute(original.replace("BEGIN", "BEGIN PERFORM pg_advisory_xact_lock_shared(1);", 1))
+        yield
+        holder.execute(original)
+
+
+def test_a_lock_wait_ends_although_checks_hang(run, hanging_checks, database, notes, caplog):
+    with ThreadPoolExecutor(1) as thread, psycopg.connect(database) as holder:
+        holder.execute("LOCK note")
+        with pytest.raises(Aborted, match="lock timeout") as aborted:
+            thread.submit(run, "SELECT try_note('blocked')::text").result(30)
+    assert (aborted.value.retry, notes()) == (True, [])
+    assert "pooler's pool is probably full" in caplog.text
+
+
+def test_a_lock_wait_ends_although_checks_fail(restricted, endpoints, monkeypatch):
+    url, adapter = restricted
+    monkeypatch.setattr(_lock_watch, "_UNCHECKED_LIMIT", UNCHECKED_LIMIT)
+    query(url, "REVOKE EXECUTE ON FUNCTION assent_v1.cancel_overdue FROM PUBLIC, pg_monitor")
+
+    def after_short_statements(db, statement):
+        for _ in range(30):  # together, they take longer than the limit
+            scalar(db, f"SELECT pg_sleep({UNCHECKED_LIMIT / 15})")
+        reached.append(statement)
+        return scalar(db, statement)
+
+    reached = []
+    with running(adapter, after_short_statements, endpoints, 1) as run, ThreadPoolExecutor(1) as thread:
+        with psycopg.connect(url) as holder, pytest.raises(Aborted, match="lock timeout"):  # noqa: PT012
+            holder.execute("LOCK note")
+            thread.submit(run, "SELECT try_note('blocked')::text").result(30)
+        assert len(reached) == 1
+        run("SELECT try_note('later')::text")
+    assert query(url, "SELECT text FROM note") == ["later"]

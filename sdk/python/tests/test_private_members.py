@@ -7,6 +7,7 @@ are in addons/, which needs those packages.
 import ast
 from pathlib import Path
 
+import asyncpg
 import pymysql
 import pytest
 from sqlalchemy import create_engine
@@ -89,7 +90,8 @@ PYMYSQL = [
     (mysql, "_result", "recognizes a streaming cursor"),
     (mysql, "_sock", "ends the session of a block that has taken too long"),
 ]
-MEMBERS = SQLALCHEMY + DJANGO + PYMYSQL
+ASYNCPG = [(lambda: asyncpg.Connection, "_cancel", "cancels a statement, but not its task")]
+MEMBERS = SQLALCHEMY + DJANGO + PYMYSQL + ASYNCPG
 
 
 @pytest.mark.usefixtures("django_database")

@@ -375,11 +375,12 @@ class Service:
                 await local.commit()
                 return reply
             try:
-                async with self._watcher.watching(reply.get("watch")):
-                    results = await work(local.start_work(), reply)
+                async with self._watcher.watching(reply.get("watch"), local.driver) as note_statement:
+                    results = await work(local.start_work(note_statement), reply)
                     has_hooks = await local.end_work()
                     if has_hooks and phase == "prepare":  # even in one phase, which the handler cannot rely on
                         raise local.hooks_error()
+                    note_statement()
                     reply = _json.loads(
                         await local.call("seal", _text(results) if any(r is not None for r in results) else None)
                     )
