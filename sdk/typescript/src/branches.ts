@@ -125,7 +125,7 @@ export class Branches<Db> {
     this.#isolation.check(connection);
     let cached = false;
     try {
-      const sealed = await this.#lockWatcher.during(entered.watch, async () => {
+      const sealed = await this.#lockWatcher.during(entered.watch, connection, async () => {
         const results = await connection.lend((db) => work(db, entered.result));
         cached = results.some((result) => result !== undefined);
         return reply(await connection.query("SELECT assent_v1.seal($1)", [cached ? stringify(results) : null]));

@@ -36,6 +36,7 @@ export class PoolConnection<Db> implements Connection<Db> {
   #failedByInterrupt = false;
   /** Resolves when the latest statement has ended. */
   #statement: Promise<unknown> = Promise.resolve();
+  #runningSince: number | undefined;
 
   constructor(
     client: PoolClient,
@@ -51,6 +52,10 @@ export class PoolConnection<Db> implements Connection<Db> {
     this.#adapter = adapter;
     this.#onRelease = onRelease;
     this.#newClient = newClient;
+  }
+
+  get statementAgeMs(): number {
+    return this.#runningSince === undefined ? 0 : performance.now() - this.#runningSince;
   }
 
   async begin(enter: string, argument: string): Promise<string> {
@@ -142,10 +147,16 @@ export class PoolConnection<Db> implements Connection<Db> {
     void this.#endStatement().then(() => this.release());
   }
 
+  async cancel(): Promise<void> {
+    this.#broken = true; // a late request must not cancel the statement of the connection's next user
+    await cancelStatement(this.#client, this.#newClient());
+  }
+
   async #send<T>(start: () => Promise<T>): Promise<T> {
     try {
       if (this.#interrupted) throw this.#interrupted.reason;
       const result = start();
+      this.#runningSince = performance.now();
       this.#statement = result.then(ignore, ignore);
       return await result;
     } catch (error) {
@@ -157,6 +168,8 @@ export class PoolConnection<Db> implements Connection<Db> {
       const canceled = cause instanceof Aborted ? cause : new Error(`the statement was canceled: ${messageOf(cause)}`, { cause });
       excuse(canceled);
       throw canceled;
+    } finally {
+      this.#runningSince = undefined;
     }
   }
 
@@ -167,10 +180,9 @@ export class PoolConnection<Db> implements Connection<Db> {
     for (const ms of CANCEL_AFTER_MS) {
       if ((await new Deadline(ms).race(ended)) && !this.#timedOut) return;
       this.#timedOut = false;
-      this.#broken = true; // a late request must not cancel the statement of the connection's next user
       this.#canceling = true;
       try {
-        await cancelStatement(this.#client, this.#newClient());
+        await this.cancel();
       } catch (error) {
         problem = messageOf(error);
       }

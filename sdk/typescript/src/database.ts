@@ -40,6 +40,8 @@ export interface Connection<Db> {
   readonly isolation: string;
   /** @internal The session's default, if the last `begin` has set a lower level that the user has not chosen. */
   readonly loweredFrom: string | undefined;
+  /** @internal How long the current statement has been running, or 0 if there is none. */
+  readonly statementAgeMs: number;
   /** Begins a local transaction, and calls a function of the schema in the same round trip. */
   begin(enter: "enter" | "enter_watched" | "enter_own", argument: string): Promise<string>;
   query(sql: string, values?: (string | null)[]): Promise<string>;
@@ -49,6 +51,8 @@ export interface Connection<Db> {
   commitError(error: unknown): unknown;
   /** Cancels the running statement and closes the connection, even if it is lent. Statements then fail with `reason`. */
   interrupt?(reason: unknown): void;
+  /** @internal Cancels the running statement. The connection stays usable until `release`, which closes it. */
+  cancel(): Promise<void>;
   /** Returns the connection to its pool, or closes it if it is broken or still in a transaction. */
   release(): void;
 }

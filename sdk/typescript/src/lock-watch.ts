@@ -1,6 +1,7 @@
 // Ends a handler's lock waits in a database whose functions could catch a lock timeout. The work then runs without one, and
 // the SDK has the server cancel a statement that has waited too long. See "Watching lock waits" in sdk/sql/README.md.
-import { serverError } from "./database.js";
+// While those checks hang or fail, the protocol's cancel request limits each statement instead.
+import { type Connection, serverError } from "./database.js";
 import { Deadline } from "./deadline.js";
 import type { Lanes } from "./lanes.js";
 
@@ -8,9 +9,13 @@ const DEFAULT_LOCK_TIMEOUT_MS = 2000;
 /** A check that takes longer is waiting for a connection, and will no longer find the transaction waiting. */
 const LAST_CHECK_MS = 1000;
 const REPORT_INTERVAL_MS = 60_000;
+const GUARD_INTERVAL_MS = 1000;
 const QUERY_CANCELED = "57014";
 
-/** Replaces the error of a statement that a check has canceled. */
+/** Tests shorten these. `uncheckedMs` equals the statement timeout of work that is not watched. */
+export const limits = { slowCheckMs: 4000, uncheckedMs: 20_000 };
+
+/** Replaces the error of a statement that the watcher has canceled. */
 class LockTimeout extends Error {
   readonly code = "55P03";
   readonly severity = "ERROR"; // with `code`, this makes it a server's error
@@ -23,6 +28,16 @@ class LockTimeout extends Error {
 interface Check {
   canceled: boolean;
   again_ms: number;
+}
+
+interface Watch {
+  readonly argument: string;
+  readonly ended: AbortSignal;
+  /** Infinite unless a check is in flight. */
+  checkBegan: number;
+  /** When the first check after the last successful one began. */
+  uncheckedSince: number;
+  hasCanceled: boolean;
 }
 
 /** Watches the lock waits of one participant's calls. */
@@ -38,30 +53,50 @@ export class LockWatcher {
     this.#report = report;
   }
 
-  /** Calls `work`, which must not end its transaction. No check can cancel a statement that is sent after this has ended. */
-  async during<T>(watch: string | undefined, work: () => Promise<T>): Promise<T> {
-    if (watch === undefined) return work();
+  /** Calls `work`, which must not end its transaction. Nothing can cancel a statement that is sent after this has ended. */
+  async during<T>(argument: string | undefined, connection: Connection<unknown>, work: () => Promise<T>): Promise<T> {
+    if (argument === undefined) return work();
     const ended = new AbortController();
-    let hasCanceled = false;
-    const checking = this.#checkUntil(ended.signal, watch, () => (hasCanceled = true));
+    const watch: Watch = { argument, ended: ended.signal, checkBegan: Infinity, uncheckedSince: Infinity, hasCanceled: false };
+    const checking = this.#checkUntilEnded(watch);
+    const guarding = this.#guardUntilEnded(watch, connection);
     try {
       return await work().finally(() => {
         ended.abort();
-        return new Deadline(LAST_CHECK_MS).race(checking);
+        return Promise.all([new Deadline(LAST_CHECK_MS).race(checking), guarding]);
       });
     } catch (error) {
-      throw hasCanceled && serverError(error)?.sqlstate === QUERY_CANCELED ? new LockTimeout(error) : error;
+      throw watch.hasCanceled && serverError(error)?.sqlstate === QUERY_CANCELED ? new LockTimeout(error) : error;
     }
   }
 
-  async #checkUntil(ended: AbortSignal, watch: string, onCanceled: () => void): Promise<void> {
-    const untilEnded = new Deadline(Infinity, ended);
+  async #checkUntilEnded(watch: Watch): Promise<void> {
+    const untilEnded = new Deadline(Infinity, watch.ended);
     for (let waitMs = this.#timeoutMs; ;) {
       await untilEnded.sleep(waitMs);
-      if (ended.aborted) return;
-      const check = await this.#check(ended, watch).catch((error: unknown) => this.#reportFailure(error));
-      if (check?.canceled) onCanceled();
+      if (watch.ended.aborted) return;
+      watch.checkBegan = performance.now();
+      watch.uncheckedSince = Math.min(watch.uncheckedSince, watch.checkBegan);
+      const check = await this.#check(watch.ended, watch.argument).catch((error: unknown) => this.#reportFailure(error));
+      watch.checkBegan = Infinity;
+      if (check) watch.uncheckedSince = Infinity;
+      if (check?.canceled) watch.hasCanceled = true;
       waitMs = check?.again_ms ?? this.#timeoutMs;
+    }
+  }
+
+  /** Limits the running statement while no check succeeds. Blocked work may hold all of a pooler's connections. */
+  async #guardUntilEnded(watch: Watch, connection: Connection<unknown>): Promise<void> {
+    const untilEnded = new Deadline(Infinity, watch.ended);
+    for (;;) {
+      await untilEnded.sleep(GUARD_INTERVAL_MS);
+      if (watch.ended.aborted) return;
+      const now = performance.now();
+      if (now - watch.checkBegan > limits.slowCheckMs)
+        this.#reportFailure(new Error("the check gets no connection, so a pooler's pool is probably full"));
+      if (Math.min(now - watch.uncheckedSince, connection.statementAgeMs) < limits.uncheckedMs) continue;
+      watch.hasCanceled = true;
+      await connection.cancel().catch((error: unknown) => this.#reportFailure(error));
     }
   }
 
@@ -80,8 +115,8 @@ export class LockWatcher {
     if (performance.now() - this.#reportedAt < REPORT_INTERVAL_MS) return;
     this.#reportedAt = performance.now();
     this.#report(
-      "cannot check a handler's lock wait, so it keeps waiting: the login role needs to read pg_locks and call " +
-        "pg_cancel_backend, and needs a free connection (logged at most once a minute)",
+      "cannot check a handler's lock wait, so its statement is canceled after 20 s: the login role needs to read " +
+        "pg_locks and call pg_cancel_backend, and needs a free connection (logged at most once a minute)",
       error,
     );
   }

@@ -10,6 +10,7 @@ import { startCoordinator } from "@assent-tx/sdk/testing";
 import { drizzle } from "drizzle-orm/node-postgres";
 import { Pool } from "pg";
 import { z } from "zod";
+import { limits } from "../dist/lock-watch.js";
 import { PrismaClient } from "./prisma/dist/generated/prisma/client.js";
 import { cleanupsOf, createDatabase, listen, until } from "./support.js";
 
@@ -21,6 +22,7 @@ const SCHEMA = `CREATE TABLE account (id int PRIMARY KEY, balance int); INSERT I
 const CREDIT = "SELECT credit()";
 const POOL_SIZE = 3;
 const LOCK_TIMEOUT_MS = 100;
+const UNCHECKED_MS = 1500;
 const TIMED_OUT = { reason: "VOTED_NO", retry: true, message: /lock timeout.*55P03|55P03.*lock timeout/ };
 
 const ADAPTERS = {
@@ -54,17 +56,17 @@ async function setUp(t, adapter) {
   const server = await listen(); // one address, so that no call can reach a participant that has closed
   defer(server.close);
 
-  async function start({ isRestricted } = {}) {
+  async function start({ isRestricted, run } = {}) {
     const url = new URL(database.dsn);
     if (isRestricted) {
       await database.pool.query(`GRANT ALL ON ALL TABLES IN SCHEMA public TO ${role}`);
       url.username = url.password = role;
     }
     const pool = new Pool({ connectionString: url.href, max: POOL_SIZE });
-    const [source, run] = ADAPTERS[adapter](pool);
+    const [source, runStatement] = ADAPTERS[adapter](pool);
     const onError = (message, error) => logged.push(`${message}: ${error.message}`);
     const options = { url: server.url, coordinator: { endpoints: coordinator.url }, lockTimeoutMs: LOCK_TIMEOUT_MS, onError };
-    const service = participant(role, source, options).operation("run", z.string(), run);
+    const service = participant(role, source, options).operation("run", z.string(), run ?? runStatement);
     server.server.removeAllListeners("request").on("request", service.node);
     defer(() => pool.end(), service.close.bind(service));
     await service.register();
@@ -129,4 +131,44 @@ test("a check that fails is logged once, and the work keeps waiting", async (t) 
   assert.equal(await bank.value("SELECT balance FROM account"), 1);
   assert.equal(bank.logged.length, 1);
   assert.match(bank.logged[0], /login role needs.*permission denied for function pg_cancel_backend/);
+});
+
+function shortenLimits(t) {
+  const original = { ...limits };
+  Object.assign(limits, { slowCheckMs: LOCK_TIMEOUT_MS, uncheckedMs: UNCHECKED_MS });
+  t.after(() => Object.assign(limits, original));
+}
+
+for (const adapter of Object.keys(ADAPTERS)) {
+  test(`with ${adapter}, a lock wait ends although its check hangs`, { timeout: 50_000 }, async (t) => {
+    shortenLimits(t);
+    const bank = await setUp(t, adapter);
+    await bank.start();
+    // The check waits as long as the work does, as behind a pooler that has no free server connection.
+    await bank.pool.query(`CREATE OR REPLACE FUNCTION assent_v1.cancel_overdue(watch text) RETURNS text LANGUAGE sql AS
+      $$ SELECT '{"canceled": false, "again_ms": 100}' FROM account FOR UPDATE $$`);
+    const unlock = await bank.lockAccount();
+    await assert.rejects(bank.submit(CREDIT), TIMED_OUT);
+    await unlock();
+    await bank.submit(CREDIT);
+    assert.equal(await bank.value("SELECT balance FROM account"), 1);
+    assert.equal(bank.logged.length, 1);
+    assert.match(bank.logged[0], /pooler's pool is probably full/);
+  });
+}
+
+test("while checks fail, a lock wait ends, and long work with short statements finishes", { timeout: 50_000 }, async (t) => {
+  shortenLimits(t);
+  const bank = await setUp(t, "pg");
+  await bank.start({
+    async run(db, text) {
+      for (let i = 0; i < 30; i++) await db.query(`SELECT pg_sleep(${UNCHECKED_MS / 15_000})`);
+      await db.query(text);
+    },
+  });
+  await bank.pool.query("DROP FUNCTION assent_v1.cancel_overdue");
+  await bank.submit(CREDIT);
+  await bank.lockAccount();
+  await assert.rejects(bank.submit(CREDIT), TIMED_OUT);
+  assert.equal(await bank.value("SELECT balance FROM account"), 1);
 });
