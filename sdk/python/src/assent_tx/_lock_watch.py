@@ -5,6 +5,7 @@ OTHERS can catch that. While those checks hang or fail, the driver's cancel requ
 sdk/sql/README.md describes the sequence.
 """
 
+import asyncio
 import contextvars
 import math
 import ssl
@@ -15,6 +16,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from typing import Any
+from weakref import WeakKeyDictionary
 
 from . import _json
 from ._cancel_request import may_be_running, send_cancel_request
@@ -25,7 +27,6 @@ from ._model import View
 from ._settings import log
 
 _QUERY_CANCELED = "57014"
-_CHECK_THREADS = 2
 _STOP_WAIT = 1.0  # a check that takes longer is waiting for a connection, and will find no lock wait
 _SLOW_CHECK = 4.0
 _UNCHECKED_LIMIT = 20.0  # the statement timeout of work that is not watched
@@ -76,7 +77,9 @@ class LockWatcher:
         watch_forks(self)
 
     def after_fork(self) -> None:
-        self._threads = ThreadPoolExecutor(_CHECK_THREADS, "assent-locks")  # they start on demand
+        # Checks run one at a time, so that those that hang cannot take all connections for commits.
+        self._thread = ThreadPoolExecutor(1, "assent-locks")  # it starts on demand
+        self._turns: WeakKeyDictionary[asyncio.AbstractEventLoop, asyncio.Lock] = WeakKeyDictionary()
 
     @asynccontextmanager
     async def watching(self, argument: str | None, driver: Any) -> AsyncIterator[Hook]:
@@ -154,9 +157,10 @@ class LockWatcher:
         watch.unchecked_since = min(watch.unchecked_since, watch.check_began)
         try:
             if self._database.is_async:
-                reply = await self._database.call("cancel_overdue", watch.argument)
+                async with self._turns.setdefault(asyncio.get_running_loop(), asyncio.Lock()):
+                    reply = await self._database.call("cancel_overdue", watch.argument)
             else:
-                reply = self._threads.submit(self._call_in_thread, watch.argument).result()
+                reply = self._thread.submit(self._call_in_thread, watch.argument).result()
         except Exception as error:
             self._log_failure(server_error(error)[1] or error)
             return self._lock_timeout
@@ -173,7 +177,7 @@ class LockWatcher:
             log.warning(_CANNOT_CHECK, self._name, cause)
 
     def _call_in_thread(self, argument: str) -> str:
-        """Django has a connection for each thread, so a few long-lived threads make all calls."""
+        """Django has a connection for each thread, so one long-lived thread makes all calls."""
         try:
             with self._database.serving():
                 return block(self._database.call("cancel_overdue", argument))
