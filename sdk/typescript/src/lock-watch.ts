@@ -2,7 +2,7 @@
 // the SDK has the server cancel a statement that has waited too long. See "Watching lock waits" in sdk/sql/README.md.
 // While those checks hang or fail, the protocol's cancel request limits each statement instead.
 import { type Connection, serverError } from "./database.js";
-import { Deadline } from "./deadline.js";
+import { Deadline, ignore } from "./deadline.js";
 import type { Lanes } from "./lanes.js";
 
 const DEFAULT_LOCK_TIMEOUT_MS = 2000;
@@ -46,6 +46,7 @@ export class LockWatcher {
   readonly #timeoutMs: number;
   readonly #report: (message: string, error: unknown) => void;
   #reportedAt = -Infinity;
+  #latestCheck: Promise<unknown> = Promise.resolve();
 
   constructor(lanes: Lanes<unknown>, timeoutMs: number | undefined, report: (message: string, error: unknown) => void) {
     this.#lanes = lanes;
@@ -77,7 +78,7 @@ export class LockWatcher {
       if (watch.ended.aborted) return;
       watch.checkBegan = performance.now();
       watch.uncheckedSince = Math.min(watch.uncheckedSince, watch.checkBegan);
-      const check = await this.#check(watch.ended, watch.argument).catch((error: unknown) => this.#reportFailure(error));
+      const check = await this.#checkInTurn(watch).catch((error: unknown) => this.#reportFailure(error));
       watch.checkBegan = Infinity;
       if (check) watch.uncheckedSince = Infinity;
       if (check?.canceled) watch.hasCanceled = true;
@@ -100,7 +101,15 @@ export class LockWatcher {
     }
   }
 
+  /** Checks run one at a time, so that those that hang cannot take all connections for commits. */
+  #checkInTurn(watch: Watch): Promise<Check | undefined> {
+    const check = this.#latestCheck.then(() => this.#check(watch.ended, watch.argument));
+    this.#latestCheck = check.catch(ignore);
+    return check;
+  }
+
   async #check(ended: AbortSignal, watch: string): Promise<Check | undefined> {
+    if (ended.aborted) return undefined;
     const connection = await this.#lanes.finish();
     if (!connection) throw new Error("no database connection is available");
     try {

@@ -20,6 +20,8 @@ const SCHEMA = `CREATE TABLE account (id int PRIMARY KEY, balance int); INSERT I
     UPDATE account SET balance = balance + 1; RETURN 1;
   EXCEPTION WHEN OTHERS THEN RETURN 0; END $$`;
 const CREDIT = "SELECT credit()";
+const RUNNING_CHECKS = `SELECT count(*)::int FROM pg_stat_activity
+  WHERE datname = current_database() AND wait_event_type = 'Lock' AND query LIKE '%cancel_overdue%'`;
 const POOL_SIZE = 3;
 const LOCK_TIMEOUT_MS = 100;
 const UNCHECKED_MS = 1500;
@@ -106,7 +108,9 @@ for (const adapter of Object.keys(ADAPTERS)) {
     test("a role that cannot add the functions for that serves with one warning", async (t) => {
       const bank = await setUp(t, adapter);
       const warn = t.mock.method(process, "emitWarning", () => {});
-      await (await bank.start()).close();
+      const owner = await bank.start();
+      await bank.submit("SELECT 1"); // its first call repeats the setup, which must not restore the functions later
+      await owner.close();
       await bank.pool.query("DROP FUNCTION assent_v1.enter_watched, assent_v1.cancel_overdue");
       await (await bank.start({ isRestricted: true })).register();
       await bank.submit(CREDIT);
@@ -148,7 +152,8 @@ for (const adapter of Object.keys(ADAPTERS)) {
     await bank.pool.query(`CREATE OR REPLACE FUNCTION assent_v1.cancel_overdue(watch text) RETURNS text LANGUAGE sql AS
       $$ SELECT '{"canceled": false, "again_ms": 100}' FROM account FOR UPDATE $$`);
     const unlock = await bank.lockAccount();
-    await assert.rejects(bank.submit(CREDIT), TIMED_OUT);
+    await Promise.all(Array.from({ length: POOL_SIZE + 1 }, () => assert.rejects(bank.submit(CREDIT), TIMED_OUT)));
+    assert.equal(await bank.value(RUNNING_CHECKS), 1); // which leaves connections for commits
     await unlock();
     await bank.submit(CREDIT);
     assert.equal(await bank.value("SELECT balance FROM account"), 1);
