@@ -91,7 +91,7 @@ final class Branches {
         local.commit();
         return entered;
       }
-      watch = locks.start(entered);
+      watch = locks.start(entered, local);
       try {
         Json result = entered.get("result").isNull() ? Json.NULL : Json.parse(entered.get("result").string());
         List<Json> results = work.run(new Call(local, key, token, result, payloads));

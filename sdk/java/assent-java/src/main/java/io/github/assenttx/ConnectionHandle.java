@@ -21,6 +21,7 @@ final class ConnectionHandle {
   private final Consumer<Object> onRollback;
   private volatile boolean revoked;
   private volatile boolean touched;
+  private volatile long statementBegan = System.nanoTime();
 
   /** Reports each new savepoint of the connection, and each rollback to one. */
   ConnectionHandle(Connection connection, Consumer<Object> onSavepoint, Consumer<Object> onRollback) {
@@ -34,7 +35,13 @@ final class ConnectionHandle {
     return proxy;
   }
 
+  /** Returns when the latest statement began, as far as this handle knows. A framework's statements bypass it. */
+  long statementBegan() {
+    return statementBegan;
+  }
+
   void revoke() {
+    statementBegan = System.nanoTime(); // the SDK's own statement follows
     revoked = true;
   }
 
@@ -72,6 +79,9 @@ final class ConnectionHandle {
     }
     if (name.equals("getConnection")) {
       return proxy;
+    }
+    if (name.startsWith("execute")) {
+      statementBegan = System.nanoTime();
     }
     try {
       Object result = method.invoke(target, arguments);

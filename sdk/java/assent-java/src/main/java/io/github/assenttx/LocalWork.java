@@ -3,11 +3,15 @@ package io.github.assenttx;
 import java.lang.System.Logger.Level;
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.time.Duration;
 import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
 
 /** The local transaction of one branch, from its entry to its end. Closing it discards whatever is neither committed nor prepared. */
 final class LocalWork implements AutoCloseable {
+  /** The driver gives up on a slow cancel request without an error. */
+  private static final Duration CANCEL_TIMEOUT = Duration.ofSeconds(5);
+
   private final DataSource source;
   private final LocalTransaction transaction;
   /** Null unless the application has chosen a level. */
@@ -130,6 +134,20 @@ final class LocalWork implements AutoCloseable {
   /** Reports the outcome of the prepared work. */
   void decided(boolean committed) {
     endQuietly(committed ? LocalTransaction.End.COMMITTED : LocalTransaction.End.ROLLBACK);
+  }
+
+  /** Returns the value of {@link System#nanoTime} when the latest known statement began. */
+  long statementBegan() {
+    return handle.statementBegan();
+  }
+
+  /** Cancels the running statement on PostgreSQL from another thread. It closes the session if the request may still hit other work. */
+  void cancelStatement() {
+    Deadline arrival = Deadline.after(CANCEL_TIMEOUT);
+    Sql.cancelOnPostgres(connection);
+    if (arrival.hasPassed()) {
+      cancel();
+    }
   }
 
   /**

@@ -18,10 +18,12 @@ import io.github.assenttx.spring.AssentOperation;
 import jakarta.persistence.EntityManager;
 import jakarta.persistence.EntityManagerFactory;
 import java.io.IOException;
+import java.lang.reflect.Field;
 import java.net.InetSocketAddress;
 import java.sql.Connection;
 import java.sql.DriverManager;
 import java.sql.SQLException;
+import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ExecutorService;
@@ -135,6 +137,54 @@ class LockWaitTest {
       Await.equal(List.of("1"), () -> database.query("SELECT value FROM counter"));
       assertEquals(1, log.count("pg_cancel_backend"));
     }
+  }
+
+  /** The check waits as long as the work does, as behind a pooler that has no free server connection. */
+  @ParameterizedTest
+  @ValueSource(strings = {"hanging-jdbc", "hanging-spring"})
+  void lockWaitEndsAlthoughItsCheckHangs(String service) throws Exception {
+    Postgres database = servers.createDatabase(SCHEMA);
+    try (AutoCloseable limit = limitUncheckedWork(Duration.ofSeconds(6)); HikariDataSource pool = database.pool(POOL_SIZE);
+        AutoCloseable participant = service.endsWith("jdbc") ? serveJdbc(service, pool) : serveSpring(service, pool);
+        Connection holder = lockCounter(database)) {
+      database.query("CREATE OR REPLACE FUNCTION assent_v1.cancel_overdue(watch text) RETURNS text LANGUAGE plpgsql AS $$ BEGIN "
+          + "WHILE EXISTS (SELECT FROM pg_locks WHERE transactionid::text = watch::jsonb ->> 'xid') LOOP PERFORM pg_sleep(0.1); END LOOP; "
+          + "RETURN json_build_object('canceled', false, 'again_ms', 2000); END $$");
+      assertTrue(failure(AbortedException.class, "55P03, retryable: canceling statement due to lock timeout",
+          () -> query(service, "SELECT count_up()::text", "key")).isRetryable());
+      holder.rollback();
+      query(service, "SELECT count_up()::text", "key");
+      Await.equal(List.of("1"), () -> database.query("SELECT value FROM counter"));
+      assertEquals(1, log.count("needs a free connection"));
+    }
+  }
+
+  @Test
+  void failingChecksEndLockWaitsButNotShortStatements() throws Exception {
+    Postgres database = servers.createDatabase(SCHEMA);
+    try (AutoCloseable limit = limitUncheckedWork(Duration.ofSeconds(2)); HikariDataSource pool = database.pool(POOL_SIZE);
+        Database shared = Database.of(pool);
+        AutoCloseable served = serve(Participant.builder("failing", shared).operation("query", Query.class, (call, query) -> {
+          for (int i = 0; i < 60; i++) {
+            Postgres.update(call.db(), "SELECT pg_sleep(0.1)");
+          }
+          Postgres.update(call.db(), query.sql());
+        }).build())) {
+      database.query("DROP FUNCTION assent_v1.cancel_overdue");
+      query("failing", "SELECT count_up()", "key");
+      try (Connection holder = lockCounter(database)) {
+        failure(AbortedException.class, "55P03, retryable", () -> query("failing", "SELECT count_up()", "key"));
+      }
+      assertEquals(List.of("1"), database.query("SELECT value FROM counter"));
+    }
+  }
+
+  private static AutoCloseable limitUncheckedWork(Duration limit) throws ReflectiveOperationException {
+    Field field = Class.forName("io.github.assenttx.LockWatcher").getDeclaredField("uncheckedLimit");
+    field.setAccessible(true);
+    Object original = field.get(null);
+    field.set(null, limit);
+    return () -> field.set(null, original);
   }
 
   @Test
