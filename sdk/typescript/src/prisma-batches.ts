@@ -1,13 +1,14 @@
 // A batch on Prisma's global client moves its queries to a new transaction, even those of another transaction's handle.
-// Prisma's recipe for row-level security puts every query into such a batch. Only an undocumented argument of a query
-// extension reveals that, so the SDK adds an extension after the application's.
+// Prisma's recipe for row-level security puts every query into such a batch. A query extension could see that, but
+// Prisma gives it a copy of the arguments without their prototypes, and so without `toJSON`. Therefore the SDK derives a
+// client of its own from the application's, and overrides the private method that follows all query extensions.
 import { UsageError } from "./errors.js";
 import { isObject } from "./json.js";
 
-interface Intercepted {
-  args: unknown;
-  query(args: unknown): PromiseLike<unknown>;
-  __internalParams?: { transaction?: { kind: string } };
+interface Request {
+  action: string;
+  clientMethod: string;
+  transaction?: { kind: string };
 }
 
 export const FOREIGN_BATCH =
@@ -27,26 +28,29 @@ const MODEL_WRITES = [
 ];
 const RAW_QUERIES = ["$executeRaw", "$executeRawUnsafe", "$queryRaw", "$queryRawUnsafe"];
 
-/** Awaiting the query here would move it back, but the rest of the batch would still commit by itself. */
-async function rejectBatch({ args, query, __internalParams: request }: Intercepted): Promise<unknown> {
-  if (request?.transaction?.kind === "batch") throw new UsageError(FOREIGN_BATCH);
-  return await query(args);
+/** A member of derived clients and their handles. A wrapper's `$transaction` may use another client. */
+const EXTENDED = "$assentRejectsBatches";
+const EXECUTE = "_executeRequest";
+
+/** Derives a client that rejects the requests in a batch for which `isRejected` holds. A test's stub returns no client. */
+export function rejectingBatches<Client extends object | undefined>(
+  prisma: { $extends?(extension: object): Client },
+  isRejected: (request: Request) => boolean = () => true,
+): Client | undefined {
+  const derived = prisma.$extends?.({ name: "assent", client: { [EXTENDED]: true } });
+  if (!derived || !(EXTENDED in derived)) return derived;
+  const execute = Reflect.get(derived, EXECUTE) as (request: Request) => Promise<unknown>;
+  // Moving the query back to its transaction would not help, because the rest of the batch would still commit by itself.
+  Reflect.set(derived, EXECUTE, function (this: unknown, request: Request): Promise<unknown> {
+    if (request.transaction?.kind === "batch" && isRejected(request)) return Promise.reject(new UsageError(FOREIGN_BATCH));
+    return execute.call(this, request);
+  });
+  return derived;
 }
 
-const rejectBatchIn = (operations: string[]): object => Object.fromEntries(operations.map((name) => [name, rejectBatch]));
-
-/** The extension for branches. */
-export const rejectBatches = { name: "assent", query: { $allOperations: rejectBatch } };
-
-/** A member of the handles that have the following extension. A wrapper's `$transaction` may use a client without it. */
-const EXTENDED = "$assentRejectsBatches";
-
-/** The extension for local commits. A read in a batch stores nothing, so it runs as in a plain transaction. */
-const rejectBatchedWrites = {
-  name: "assent",
-  client: { [EXTENDED]: true },
-  query: { $allModels: rejectBatchIn(MODEL_WRITES), ...rejectBatchIn(RAW_QUERIES) },
-};
+/** In a local commit, a read in a batch stores nothing, so it runs as in a plain transaction. */
+const mayWrite = (request: Request): boolean =>
+  MODEL_WRITES.includes(request.action) || RAW_QUERIES.includes(request.clientMethod);
 
 interface Transactor<Db, Options> {
   $extends?(extension: object): object | undefined;
@@ -60,7 +64,7 @@ export function transactWithoutBatches<Db extends object, Options>(
   options: Options | undefined,
 ): Promise<unknown> {
   // `prisma` may be a wrapper that picks a tenant's client for each call, or has a `$transaction` of its own.
-  const extended = prisma.$extends?.(rejectBatchedWrites);
+  const extended = rejectingBatches(prisma, mayWrite);
   if (!extended) return prisma.$transaction(work, options); // a test's stub
   const start = (tx: Db): Promise<void> => work(EXTENDED in tx ? watch(tx) : tx);
   return prisma.$transaction.call(extended, start, options);
@@ -86,7 +90,7 @@ function watch<Source extends object>(source: Source): Source {
   });
 }
 
-/** The extension does not see a batch in which the application itself puts a query. */
+/** The derived client does not see a batch in which the application itself puts a query. */
 function keepOutOfBatches(query: unknown): unknown {
   if (isObject(query) && typeof query.requestTransaction === "function") {
     query.requestTransaction = () => {

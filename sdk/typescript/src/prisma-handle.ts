@@ -35,14 +35,14 @@ export class Handles {
     }
   }
 
-  /** Wraps a client, or one of its models. `isExtended` is whether it has `rejectBatches`. */
+  /** Wraps a client, or one of its models. `isExtended` is whether it comes from `rejectingBatches`. */
   #watch<Source extends object>(source: Source, isExtended = true): Source {
     const handle: Source = new Proxy(source, {
       get: (_source, name) => {
         const member: unknown = Reflect.get(source, name);
         if (typeof name !== "string" || name.startsWith("_") || name === "constructor") return member;
         if (name === "$transaction" && member) return this.#nest.bind(this, source as Client, isExtended);
-        // An extension that overrides a method and calls its parent's would run twice if `rejectBatches` counted.
+        // An extension that overrides a method and calls its parent's would run twice if the SDK's extension counted.
         if (name === "$parent" && isObject(member)) return this.#watch(isExtended ? (member.$parent as object) : member, false);
         if (isObject(member) && "findMany" in member) return this.#watch(member, isExtended);
         if (typeof member !== "function") return member;

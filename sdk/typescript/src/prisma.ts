@@ -4,7 +4,7 @@ import { LONGEST_TIMER_MS } from "./deadline.js";
 import { UsageError } from "./errors.js";
 import { SUPPORTED } from "./mysql.js";
 import { fromAdapter } from "./pool.js";
-import { rejectBatches } from "./prisma-batches.js";
+import { rejectingBatches } from "./prisma-batches.js";
 import { AssentPrismaPg } from "./prisma-driver.js";
 import { type Client, Handles } from "./prisma-handle.js";
 
@@ -35,7 +35,7 @@ export function fromPrisma<PrismaClient extends { $transaction: unknown; $extend
   // Development servers keep the client while they reload modules, so `instanceof` could reject a valid adapter.
   if (typeof prisma?.$extends !== "function" || typeof adapter?.offer !== "function")
     throw new UsageError(`${SETUP}; ${SUPPORTED}`);
-  const extended = (prisma as Client).$extends(rejectBatches);
+  const extended = rejectingBatches(prisma as Client)!;
 
   function checkIsolation(level: string | undefined): void {
     const wanted = level?.replace(/(?<=[a-z])(?=[A-Z])/, " ").toLowerCase();

@@ -35,7 +35,7 @@ const MEMBERS = {
   "Kysely's transaction": { "kysely.ts": ["getExecutor"] },
   "Kysely's executor": { "kysely.ts": ["provideConnection", "withConnectionProvider", "withoutPlugins", "executeQuery"] },
   "Prisma's query": { "prisma-batches.ts and prisma-handle.ts": ["requestTransaction"] },
-  "the argument of Prisma's query extension": { "prisma-batches.ts": ["__internalParams.transaction.kind"] },
+  "the argument of Prisma's _executeRequest": { "prisma-batches.ts": ["action", "clientMethod", "transaction.kind"] },
   "Prisma's error": {
     "commit-errors.ts and prisma.ts": ["kind", "originalCode", "originalMessage"].map(
       (name) => `meta.driverAdapterError.cause.${name}`,
@@ -45,7 +45,7 @@ const MEMBERS = {
   "that adapter's transaction": {
     "prisma-driver.ts": ["options.usePhantomQuery", "createSavepoint", "rollbackToSavepoint", "releaseSavepoint"],
   },
-  "TypeORM's query runner": { "typeorm.ts": ["transactionDepth"] },
+  "TypeORM's query runner": { "typeorm.ts": ["transactionDepth", "broadcaster.broadcast"] },
 };
 
 const samples = {};
@@ -78,8 +78,11 @@ before(async () => {
   samples["Kysely's executor"] = samples["Kysely's transaction"].getExecutor?.();
 
   const adapter = new PrismaPg(pool);
-  const $allOperations = (call) => (samples["the argument of Prisma's query extension"] = call).query(call.args);
-  const prisma = new PrismaClient({ adapter }).$extends({ query: { $allOperations } });
+  const prisma = new PrismaClient({ adapter }).$extends({});
+  const execute = Reflect.get(prisma, "_executeRequest");
+  Reflect.set(prisma, "_executeRequest", function (request) {
+    return execute.call(this, (samples["the argument of Prisma's _executeRequest"] = request));
+  });
   samples["Prisma's query"] = prisma.$executeRaw`SELECT 1 / 0`;
   await prisma.$transaction([samples["Prisma's query"]], { maxWait: 60_000, timeout: 60_000 }).catch(keep("Prisma's error"));
   const driver = (samples["Prisma's driver adapter"] = await adapter.connect());
