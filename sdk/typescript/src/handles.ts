@@ -9,7 +9,7 @@ import { UsageError } from "./errors.js";
 import { isObject } from "./json.js";
 import { isKysely, KyselyConnection } from "./kysely.js";
 import type { Method } from "./statements.js";
-import { isTypeorm, ManagerLoan } from "./typeorm.js";
+import { isTypeorm, ManagerLoan, QUEUE_HINT } from "./typeorm.js";
 import { excuse } from "./unhandled.js";
 
 /** The methods that send a statement in pg, mysql2 and Postgres.js. */
@@ -79,7 +79,7 @@ export class Handles {
   close(ending: "commit" | "rollback"): void {
     if (this.#ending) return;
     this.#ending = ending;
-    this.#managerLoan?.end();
+    this.#managerLoan?.end(ending);
   }
 
   #guard<Client extends object>(client: Client): Client {
@@ -107,9 +107,8 @@ export class Handles {
   }
 
   #tooLate(): Error {
-    return this.#excused(
-      new UsageError("the statement was not sent, because its local transaction has ended: await every query in the function"),
-    );
+    const message = "the statement was not sent, because its local transaction has ended: await every query in the function";
+    return this.#excused(new UsageError(this.#managerLoan ? message + QUEUE_HINT : message));
   }
 
   /** After a rollback, the caller already has an error. After a commit, only this error shows that a write is lost. */

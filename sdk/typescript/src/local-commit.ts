@@ -69,6 +69,7 @@ export function commitArguments<Options extends object, Db, T>(
  * Neither a submission nor its mark is ever used in another local transaction.
  */
 export async function decide<Db, T>(
+  local: Local<Db>,
   decider: Decider,
   transact: (perform: Perform<Db>) => PromiseLike<unknown>,
   perform: (db: Db, giveUp: GiveUp | undefined) => Promise<Performed<T>>,
@@ -85,7 +86,7 @@ export async function decide<Db, T>(
       performed.catch(ignore);
       await steps;
     };
-    await Promise.race([asLibrary(() => transact(performOnce)), givenUp]);
+    await Promise.race([asLibrary(() => transact(performOnce), local.allowQueuedStatements), givenUp]);
   } catch (error) {
     failure = { error };
   }
@@ -122,7 +123,7 @@ export async function commitLocally<Db, T>(
       return { value, isMarked: true };
     });
   };
-  return decide(decider, (begun) => local.transaction(begun), perform);
+  return decide(local, decider, (begun) => local.transaction(begun), perform);
 }
 
 export async function dialectOf<Db>({ tracking }: Local<Db>): Promise<Dialect | undefined> {

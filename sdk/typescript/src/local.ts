@@ -46,6 +46,11 @@ export interface Local<Db> {
   /** Without this, only `nestedMethod` is followed, and its calls must not overlap. */
   readonly tracking?: Tracking<Db>;
   /**
+   * Lets TypeORM send statements from a shared queue even after a rollback, as a rollback subscriber may need.
+   * A late task in such a queue can then store rows without their operations.
+   */
+  readonly allowQueuedStatements?: boolean;
+  /**
    * Returns what the library's COMMIT would throw in place of an error of `execute` or `tracking.query`.
    *
    * @internal

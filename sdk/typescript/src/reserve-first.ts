@@ -109,7 +109,7 @@ export class ReserveFirst<Db, T> {
         slot.free();
       }
     };
-    return decide(this.#decider, reserveAndTransact, (db: Db, giveUp) => this.#perform(db, giveUp));
+    return decide(this.#call.local, this.#decider, reserveAndTransact, (db: Db, giveUp) => this.#perform(db, giveUp));
   }
 
   /** Runs the local transaction, unless its connection is late. The pools cannot cancel a wait, so a late one rolls back at once. */

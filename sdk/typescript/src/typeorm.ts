@@ -6,6 +6,9 @@
 //   the context that called the adapter's `transaction`   TypeORM and its commit subscribers, which are never rejected
 //   the context of the application's function             guarded for good
 //   any other, as in a shared queue of tasks              guarded until the adapter's `transaction` has returned
+//
+// A queue may run a subscriber's statement as well as a late task. So its statements pass while TypeORM awaits subscribers,
+// provided that they cannot store anything without the operations: before the COMMIT or ROLLBACK, and after a successful COMMIT.
 import { AsyncLocalStorage } from "node:async_hooks";
 import { isObject } from "./json.js";
 import type { Method } from "./statements.js";
@@ -13,7 +16,16 @@ import type { Method } from "./statements.js";
 interface QueryRunner {
   connect(): Promise<object>;
   transactionDepth: number;
+  broadcaster: { broadcast(event: string, ...args: unknown[]): Promise<void> };
 }
+
+const BEFORE_COMMIT = "BeforeTransactionCommit";
+const AFTER_COMMIT = "AfterTransactionCommit";
+const BEFORE_ROLLBACK = "BeforeTransactionRollback";
+
+export const QUEUE_HINT =
+  "; a subscriber's statement from a shared queue also counts as late after a rollback or a failed COMMIT: " +
+  "send it through the DataSource, or set allowQueuedStatements on the adapter";
 
 export interface TypeormManager {
   queryRunner: QueryRunner;
@@ -24,19 +36,20 @@ export const isTypeorm = (db: unknown): db is TypeormManager =>
 
 /** One call of an adapter's `transaction`. */
 class LibraryCall {
-  hasReturned = false;
+  guardsQueues = false;
 }
 
 const context = new AsyncLocalStorage<LibraryCall | ManagerLoan>();
 const latestLoans = new WeakMap<QueryRunner, ManagerLoan>();
 
 /** Calls an adapter's `transaction`, in a context of its own. */
-export async function asLibrary<T>(transact: () => PromiseLike<T>): Promise<T> {
+export async function asLibrary<T>(transact: () => PromiseLike<T>, allowQueuedStatements = false): Promise<T> {
   const call = new LibraryCall();
+  call.guardsQueues = !allowQueuedStatements;
   try {
     return await context.run(call, transact);
   } finally {
-    call.hasReturned = true;
+    call.guardsQueues = false;
   }
 }
 
@@ -47,6 +60,9 @@ export class ManagerLoan {
   readonly #lender = context.getStore();
   readonly #depth: number;
   #restoreMethod: (() => void) | undefined;
+  /** Queued statements are harmless if TypeORM's next transaction event is one of these. */
+  #harmlessEvents: string[] = [];
+  #admitsQueues = false;
 
   /** `guard` returns a connection that rejects late statements. */
   constructor(manager: TypeormManager, guard: (connection: object) => object) {
@@ -57,20 +73,62 @@ export class ManagerLoan {
     if (!latestLoans.has(runner)) {
       const connect = runner.connect.bind(runner);
       runner.connect = async () => {
-        const loan = ManagerLoan.#guarding(runner);
-        return loan ? loan.#guard(await connect()) : connect();
+        const current = context.getStore();
+        // A runner can serve several transactions in turn, so a late task may belong to an earlier loan.
+        if (current instanceof ManagerLoan && current.#manager.queryRunner === runner) return current.#guard(await connect());
+        const latest = latestLoans.get(runner)!;
+        if (current === latest.#lender) return latest.#forLibrary(await connect());
+        return latest.#forQueues(await connect());
       };
+      const { broadcaster } = runner;
+      const broadcast = broadcaster.broadcast.bind(broadcaster);
+      broadcaster.broadcast = (event, ...args) => latestLoans.get(runner)!.#during(event, () => broadcast(event, ...args));
     }
     latestLoans.set(runner, this);
   }
 
-  /** Returns the loan that limits the running code's statements on `runner`. A runner can serve several transactions in turn. */
-  static #guarding(runner: QueryRunner): ManagerLoan | undefined {
-    const current = context.getStore();
-    if (current instanceof ManagerLoan && current.#manager.queryRunner === runner) return current;
-    const latest = latestLoans.get(runner)!;
-    const lender = latest.#lender;
-    return lender instanceof LibraryCall && !lender.hasReturned && current !== lender ? latest : undefined;
+  /** PostgreSQL turns the COMMIT of a failed transaction into a rollback, which TypeORM reports as a commit. */
+  #forLibrary(connection: object): object {
+    if (!this.#harmlessEvents.includes(AFTER_COMMIT)) return connection;
+    return new Proxy(connection, {
+      get: (target, name) => {
+        const member: unknown = Reflect.get(target, name);
+        if (name !== "query" || typeof member !== "function") return member;
+        return (...args: unknown[]): unknown => {
+          const sent: unknown = member.apply(target, args);
+          if (!(sent instanceof Promise)) return sent;
+          return sent.then((result: unknown) => {
+            if (isObject(result) && result.command === "ROLLBACK") this.#harmlessEvents = [];
+            return result;
+          });
+        };
+      },
+    });
+  }
+
+  /** Decides only when a statement is sent, because the COMMIT may have been sent since `connect`. */
+  #forQueues(connection: object): object {
+    if (!(this.#lender instanceof LibraryCall && this.#lender.guardsQueues)) return connection;
+    const guarded = this.#guard(connection);
+    return new Proxy(connection, { get: (_, name) => Reflect.get(this.#admitsQueues ? connection : guarded, name) });
+  }
+
+  /** Calls the subscribers of an event. Events that they cause themselves do not count. */
+  async #during(event: string, broadcast: () => Promise<void>): Promise<void> {
+    if (this.#admitsQueues || context.getStore() !== this.#lender || !event.includes("Transaction")) return broadcast();
+    const isHarmless = this.#harmlessEvents.includes(event);
+    this.#harmlessEvents = [];
+    if (!isHarmless) return broadcast();
+    this.#admitsQueues = true;
+    try {
+      await broadcast();
+      if (event === BEFORE_COMMIT) this.#harmlessEvents = [AFTER_COMMIT];
+    } catch (error) {
+      if (event === BEFORE_COMMIT) this.#harmlessEvents = [BEFORE_ROLLBACK];
+      throw error;
+    } finally {
+      this.#admitsQueues = false;
+    }
   }
 
   /** Calls the application's code. */
@@ -88,7 +146,8 @@ export class ManagerLoan {
   }
 
   /** Must precede the COMMIT or ROLLBACK. */
-  end(): void {
+  end(ending: "commit" | "rollback"): void {
+    this.#harmlessEvents = [ending === "commit" ? BEFORE_COMMIT : BEFORE_ROLLBACK];
     this.#restoreMethod?.();
     // TypeORM would end only the savepoint that the application has left open, and return the transaction to its pool.
     const runner = this.#manager.queryRunner;

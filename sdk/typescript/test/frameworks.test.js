@@ -1,5 +1,6 @@
 // What the table of differential.test.js does not show: warnings, compatibility switches, and unusual uses of a library.
 import assert from "node:assert/strict";
+import { AsyncResource } from "node:async_hooks";
 import { randomUUID } from "node:crypto";
 import { after, before, describe, test } from "node:test";
 import { Assent, localDrizzle, localPrisma, participant } from "@assent-tx/sdk";
@@ -170,6 +171,39 @@ test("a late violation keeps the members of the raw error, and rawCommitErrors k
   }
 });
 
+test("Prisma gets the arguments of a query as they are", async (t) => {
+  class Money {
+    #cents = 7;
+    password = "secret";
+    owner = this;
+    toJSON() {
+      return this.#cents;
+    }
+  }
+  const work = async (db) => [
+    await db.order.create({ data: { id: new URL("https://example.com/a"), price: new Money() } }),
+    await db.$queryRaw`SELECT ${{ total: new Money() }}::jsonb AS sent`,
+    await db.$queryRawUnsafe("SELECT $1::jsonb AS sent", { link: new URL("https://example.com/b") }),
+  ];
+  const assent = client(t, { own: fromPrisma(prisma, adapter, SHOP) });
+  const local = localPrisma("shop-db", prisma, PATIENT);
+  for (const run of [
+    (use) => prisma.$transaction(use, PATIENT),
+    (use) => assent.commit(local, LONG, (tx, operations) => (operations.push(PAY), use(tx))),
+    (use) => assent.reserveFirst(local, [PAY], LONG, use),
+    (use) => inBranch(assent, (tx) => use(tx.db)),
+  ]) {
+    let results;
+    await run(async (db) => void (results = await work(db)));
+    assert.deepEqual(results, [
+      { id: "https://example.com/a", price: 7 },
+      [{ sent: { total: 7 } }],
+      [{ sent: { link: "https://example.com/b" } }],
+    ]);
+    assert.deepEqual(await takeOrders(), ["https://example.com/a"]);
+  }
+});
+
 void describe("localPrisma", () => {
   const create = (db, id = "a") => db.order.create({ data: { id, price: 1 } });
   const commit = (local, work) => new Recorder().commit(local, work);
@@ -234,5 +268,67 @@ void describe("a TypeORM query runner that the application keeps", () => {
     await assert.rejects(new Recorder().commit(local, fail), Undo);
     await insert(runner.manager, "afterwards");
     assert.deepEqual(await takeOrders(), ["afterwards"]);
+  });
+});
+
+void describe("TypeORM's statements from a shared queue", () => {
+  const queue = new AsyncResource("queue"); // has the context of no transaction
+  const insert = (manager, id) => queue.runInAsyncScope(() => manager.query("INSERT INTO orders (id) VALUES ($1)", [id]));
+  const commit = (work, options) => new Recorder().commit({ ...localTypeorm("shop-db", source), ...options }, work);
+  function subscribe(t, subscriber) {
+    source.subscribers.push(subscriber);
+    t.after(() => source.subscribers.pop());
+  }
+
+  test("are stored from commit subscribers", async (t) => {
+    subscribe(t, {
+      beforeTransactionCommit: ({ manager }) => insert(manager, "before"),
+      afterTransactionCommit: ({ manager }) => insert(manager, "after"),
+    });
+    const work = (manager) => insert(manager, "order");
+    await client(t).reserveFirst(localTypeorm("shop-db", source), [PAY], LONG, work);
+    assert.deepEqual(await takeOrders(), ["after", "before", "order"]);
+  });
+
+  test("are undone from beforeTransactionRollback, and do not prevent the rollback", async (t) => {
+    const events = [];
+    subscribe(t, {
+      beforeTransactionRollback: ({ manager }) => insert(manager, "before"),
+      afterTransactionRollback: () => void events.push("rolled back"),
+    });
+    await assert.rejects(commit(undo), Undo);
+    assert.deepEqual([events, await takeOrders()], [["rolled back"], []]);
+  });
+
+  const violate = ({ manager }) => manager.query(VIOLATE);
+  const ignoreError = ({ manager }) => manager.query("SELECT 1 / 0").catch(() => {});
+  for (const [when, event, work, beforeTransactionCommit] of [
+    ["after a rollback", "afterTransactionRollback", undo],
+    ["after a failed COMMIT", "beforeTransactionRollback", () => {}, violate],
+    ["after a COMMIT that has rolled back", "afterTransactionCommit", () => {}, ignoreError],
+  ]) {
+    test(`are rejected ${when}, except with allowQueuedStatements`, async (t) => {
+      const errors = [];
+      subscribe(t, {
+        beforeTransactionCommit,
+        [event]: ({ manager }) => insert(manager, "unpaid").catch((error) => errors.push(error.message)),
+      });
+      await Promise.allSettled([commit(work)]);
+      assert.deepEqual(await takeOrders(), []);
+      assert.match(errors.pop(), /transaction has ended.*subscriber.*allowQueuedStatements/);
+      await Promise.allSettled([commit(work, { allowQueuedStatements: true })]);
+      assert.deepEqual([errors, await takeOrders()], [[], ["unpaid"]]);
+    });
+  }
+
+  test("are rejected while a rollback subscriber commits a transaction of its own", async (t) => {
+    let late;
+    subscribe(t, {
+      afterTransactionRollback: ({ manager }) => manager.transaction(async () => {}),
+      beforeTransactionCommit: ({ manager }) => (late = insert(manager, "unpaid")).catch(() => {}),
+    });
+    await assert.rejects(commit(undo), Undo);
+    await assert.rejects(late, /transaction has ended/);
+    assert.deepEqual(await takeOrders(), []);
   });
 });
