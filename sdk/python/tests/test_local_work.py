@@ -18,7 +18,7 @@ from support import driver_url
 
 from assent_tx import Aborted, AsyncClient, Client, Operation, Replayed, Transaction, UsageError
 from assent_tx._nodes import Nodes
-from assent_tx.sqlalchemy import add, async_add, async_commit, commit
+from assent_tx.sqlalchemy import add, async_add, async_commit, commit, reserve_first
 
 
 @dataclass
@@ -87,6 +87,23 @@ def test_late_constraints_see_what_follows_the_submission(endpoints: list[str], 
         event.listen(session.connection(), "commit", lambda connection: connection.exec_driver_sql("DELETE FROM seat"))
         commit(client, session, "shop-db", [pay()], **LONG)
     assert stored() == BOTH
+
+
+@pytest.mark.parametrize("early_flush", [False, True])
+@pytest.mark.parametrize("reserves", [False, True])
+def test_only_early_flush_precedes_the_listeners(
+    early_flush: bool, reserves: bool, endpoints: list[str], engine: Engine, stored: Stored
+) -> None:
+    note, is_flushed = Note(text="order"), []
+    with Client[Any](endpoints, early_flush=early_flush) as client, Session(engine) as session:
+        event.listen(session, "before_commit", lambda _: is_flushed.append(note in session.identity_map.values()))
+        if reserves:
+            with reserve_first(client, session, "shop-db", [pay()], **LONG):
+                session.add(note)
+        else:
+            session.add(note)
+            commit(client, session, "shop-db", [pay()], **LONG)
+    assert (is_flushed, stored()) == ([early_flush], BOTH)
 
 
 def test_callbacks_store_results(place: Place, stored: Stored) -> None:

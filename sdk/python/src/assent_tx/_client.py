@@ -45,6 +45,7 @@ class _BaseClient(Generic[DB]):
         reserve_first_limit: int = 128,
         release_connections: bool = False,
         ignore_savepoints: bool = False,
+        early_flush: bool = False,
     ):
         """Create a client, without connecting. It may be shared by threads or tasks, and survives a fork.
 
@@ -78,11 +79,15 @@ class _BaseClient(Generic[DB]):
                 any code relies on an earlier SET, such as one that selects a tenant.
             ignore_savepoints: An own branch or a join commits its deferred operations and messages although a
                 savepoint around them was rolled back. By default it raises `UsageError`.
+            early_flush: SQLAlchemy's local commits flush before the session's `before_commit` listeners. These then see
+                generated ids, but no pending changes. By default they run first, as in `session.commit()`.
         """
         settings = Settings(endpoints, token, tls)
         self._io = self._io_class(settings.tls)
         own_settings = OwnSettings(lenient_joins, early_hooks, pool_timeouts, ignore_savepoints)
-        local = LocalSettings(fail_fast, late_constraints, untraced_additions, reserve_first_limit, release_connections)
+        local = LocalSettings(
+            fail_fast, late_constraints, untraced_additions, reserve_first_limit, release_connections, early_flush
+        )
         self._protocol = Protocol(Nodes(settings, self._io), own, trace, own_settings, local)
         if return_early:
             self._background = BackgroundChecks(settings)

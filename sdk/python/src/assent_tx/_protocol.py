@@ -90,6 +90,7 @@ class LocalSettings:
     untraced_additions: bool = False
     reserve_first_limit: int = 128
     release_connections: bool = False
+    early_flush: bool = False
 
     def __post_init__(self) -> None:
         if type(self.reserve_first_limit) is not int or self.reserve_first_limit < 1:

@@ -92,7 +92,7 @@ def commit(
     """
     if not isinstance(client, Client):
         raise UsageError(MISMATCH)
-    local = DecidingSession(unscoped(session), bind_arguments, operations, before_commit, is_async=False)
+    local = DecidingSession(client, unscoped(session), bind_arguments, operations, before_commit)
     return block(client._local_commit(local, service, options).run(optional=operations is _OMITTED))
 
 
@@ -134,7 +134,7 @@ async def async_commit(
     """Like `commit`, for asyncio. `before_commit` may be an async function."""
     if not isinstance(client, AsyncClient):
         raise UsageError(MISMATCH)
-    local = DecidingSession(sync_session(session), bind_arguments, operations, before_commit, is_async=True)
+    local = DecidingSession(client, sync_session(session), bind_arguments, operations, before_commit)
     return await client._local_commit(local, service, options).run(optional=operations is _OMITTED)
 
 
@@ -274,14 +274,14 @@ class DecidingSession:
 
     def __init__(
         self,
+        client: Client[Any] | AsyncClient[Any],
         session: Session,
         bind_arguments: dict[str, Any] | None,
         operations: Iterable[Operation],
         before_commit: BeforeCommit | None,
-        *,
-        is_async: bool,
     ):
-        self._session, self._bind_arguments, self._is_async = session, dict(bind_arguments or {}), is_async
+        self._session, self._bind_arguments = session, dict(bind_arguments or {})
+        self._is_async, self._flushes_early = isinstance(client, AsyncClient), client._protocol.local.early_flush
         self._operations, self._before_commit = operations, before_commit
 
     async def run(self, function: Callable[[], T]) -> T:
@@ -299,6 +299,8 @@ class DecidingSession:
     def _commit(self, prepare: Callable[[], Coro[None]], rehearsal: bool) -> None:
         session = self._session
         self._check_usable()
+        if self._flushes_early:
+            session.flush()
         self._connection = session.connection({"bind": deciding_bind(session, self._bind_arguments)})
         outermost = self._connection.get_transaction()
         assert outermost

@@ -112,7 +112,7 @@ def _reject_autocommit(connection: Connection) -> None:
 
 class _ReservingSession(DecidingSession):
     def __init__(self, client: Client[Any] | AsyncClient[Any], session: Session, bind_arguments: dict[str, Any] | None):
-        super().__init__(session, bind_arguments, (), None, is_async=isinstance(client, AsyncClient))
+        super().__init__(client, session, bind_arguments, (), None)
         self._bind = deciding_bind(session, bind_arguments)
         has_joined = isinstance(self._bind, Connection) and self._bind.in_transaction()
         if session.in_transaction() or (has_joined and not isinstance(client, Recorder | AsyncRecorder)):
