@@ -15,6 +15,7 @@ from typing import Any, TypeAlias
 
 import pytest
 from local_commits import BOTH, LONG, NOTHING, Note, Stored, django_execute, django_insert, guide_example, pay
+from psycopg import sql
 from sqlalchemy import Engine, create_engine, event, select, text
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
@@ -630,17 +631,73 @@ def test_django_keeps_an_earlier_connection_unless_asked_to_release_it(
         ("SET app.tenant = 'a'", 1),
         ("/* traced */ set session app.tenant = 'a'", 1),
         ("SELECT set_config('app.tenant', 'a', false)", 1),
+        ("-- tenant\nSET app.tenant = 'a'", 1),
+        ("SET /* for the session */ app.tenant = 'a'", 1),
+        ("SELECT '--'; SET app.tenant = 'a'", 1),
+        (sql.SQL("SET app.tenant = {}").format("a"), 1),
+        ("DO $$ BEGIN EXECUTE 'SET search_path = a, public'; END $$", 1),
+        ("DO $$ BEGIN EXECUTE format('SET ROLE %I', current_user); END $$", 1),
+        ("DO $$ BEGIN EXECUTE 'SET LOCAL search_path = a, public'; END $$", 0),
+        (sql.SQL("SELECT set_config('app.tenant', {}, {})").format("a", True), 0),
+        ("SET /* briefly */ LOCAL app.tenant = 'a'", 0),
+        ("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE", 0),
         ("SET  LOCAL app.tenant = 'a'", 0),
         ("SELECT set_config('app.tenant', 'a', true)", 0),
         ("UPDATE note\nSET text = text", 0),
     ],
 )
 def test_django_keeps_a_connection_whose_settings_the_block_changes(
-    statement: str, in_use: int, with_django: Shop, stored: Stored
+    statement: Any, in_use: int, with_django: Shop, stored: Stored
 ) -> None:
     with_django.place(lambda execute, transaction: (execute(statement), order(execute, transaction)))
     assert (with_django.in_use(), stored()) == (in_use, BOTH)
-    django_execute("RESET ALL", using="pooled")
+    django_execute("RESET ALL; RESET ROLE", using="pooled")
+
+
+@pytest.mark.parametrize(("in_hook", "in_use"), [("SELECT 1", 0), ("SET app.tenant = 'b'", 1)])
+def test_django_hooks_run_on_the_connection_of_the_block(
+    in_hook: str, in_use: int, with_django: Shop, stored: Stored
+) -> None:
+    from django.db.transaction import on_commit
+
+    def work(execute: Any, transaction: Transaction) -> None:
+        execute("DO $$ BEGIN EXECUTE 'SET app.tenant = a'; END $$")  # the SDK cannot see this
+        order(execute, transaction)
+        on_commit(lambda: seen.extend(execute("SELECT current_setting('app.tenant', true)")), "pooled")
+        on_commit(lambda: execute(in_hook), "pooled")
+
+    seen: list[str] = []
+    with_django.place(work)
+    assert (seen, with_django.in_use(), stored()) == (["a"], in_use, BOTH)
+    reset_django_pool()
+
+
+def reset_django_pool() -> None:
+    from django.db import connections
+
+    connections["pooled"].close()
+    pool = connections["pooled"].pool
+    with ExitStack() as taken:
+        for _ in range(POOL):
+            taken.enter_context(pool.connection()).execute("RESET ALL")
+
+
+@pytest.mark.parametrize("statement", ["SELECT 1", "DO $$ BEGIN EXECUTE 'SET search_path = a, public'; END $$"])
+def test_django_returns_a_connection_whose_search_path_was_set_earlier(
+    statement: str, with_django: Shop, stored: Stored
+) -> None:
+    from django.db.backends.signals import connection_created
+
+    def select_schema(**_: object) -> None:
+        django_execute("SET search_path = a, public", using="pooled")
+
+    connection_created.connect(select_schema)
+    try:
+        with_django.place(lambda execute, transaction: (execute(statement), order(execute, transaction)))
+    finally:
+        connection_created.disconnect(select_schema)
+    assert (with_django.in_use(), stored()) == (0, BOTH)
+    reset_django_pool()
 
 
 @pytest.mark.usefixtures("maria_agent")

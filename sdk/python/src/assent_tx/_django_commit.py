@@ -23,9 +23,10 @@ from ._recorder import Recorder
 T = TypeVar("T")
 
 _ROLLED_BACK = "the block is rolled back, because it ignored an error or called set_rollback(True)"
-_HAS_SESSION_STATE = (
+_SESSION_STATE = (
     "SELECT EXISTS (SELECT FROM pg_cursors WHERE is_holdable)"
-    " OR EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid())"
+    " OR EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()),"
+    " current_setting('search_path'), current_setting('role')"
 )
 
 blocks: dict[BaseDatabaseWrapper, "Block"] = {}  # those that are open
@@ -146,6 +147,7 @@ class Block:
         self._hooks: list[Any] = []
         self._has_committed = False  # the database has confirmed the COMMIT
         self._releases = settings.release_connections
+        self._path_and_role: list[str] | None = None  # if set, the connection is released only with these values
 
     def _enter(self) -> None:
         self._outermost.enter_context(transaction.atomic(self._connection.alias))
@@ -216,8 +218,8 @@ class Block:
         if not pool or self._connection.connection is None:
             return
         with suppress(Error):  # it then stays until the request ends
-            ((is_needed,),) = self.execute(_HAS_SESSION_STATE)
-            if not is_needed:
+            ((is_needed, *path_and_role),) = self.execute(_SESSION_STATE)
+            if not is_needed and self._path_and_role in (None, path_and_role):
                 self._connection.close()
 
     @contextmanager
@@ -233,5 +235,5 @@ class Block:
 
     def _run_hooks(self) -> None:
         if self._hooks:
-            self._connection.run_on_commit = self._hooks
+            self._connection.run_on_commit = list(self._hooks)  # Django empties the list
             self._connection.run_and_clear_commit_hooks()

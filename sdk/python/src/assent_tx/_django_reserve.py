@@ -1,6 +1,5 @@
 """Reserving first, for Django."""
 
-import re
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from typing import Any, Unpack
@@ -16,17 +15,13 @@ from ._database import check_outside
 from ._django_additions import Tracer
 from ._django_commit import Block, blocks, client_for
 from ._django_pool import connect
+from ._django_session import changes_session
 from ._errors import UsageError
 from ._local_commit import CommitOptions
 from ._model import Operation, Transaction
 from ._reserve_first import NOT_ENTERED, EntryCheck
 from ._traces import Traces
 
-# A SET or set_config that outlasts the transaction. The server cannot be asked, because it lists no custom settings.
-_CHANGES_SESSION = re.compile(
-    r"(?:^|;|\*/) \s* SET \s+ (?!\s|(?:LOCAL|TRANSACTION|CONSTRAINTS)\b) | \bset_config \s* \( (?![^()]*\btrue\s*\))",
-    re.IGNORECASE | re.VERBOSE,
-)
 _INSIDE = (
     "reserve_first cannot run inside a transaction: leave atomic(), and with ATOMIC_REQUESTS decorate the view with "
     "non_atomic_requests; or add the operations to current_submission() instead"
@@ -48,8 +43,8 @@ def reserve_first(
     must write something, and must not add operations or roll back. An exception cancels the operations.
 
     A thread without a connection takes one once the other services are ready, and returns it to Django's pool after
-    the COMMIT, unless the block has run SET or `set_config`. A thread that has a connection keeps it. The client's
-    `release_connections` returns a pooled connection in both cases.
+    the COMMIT and the `on_commit` hooks, unless the session's settings have changed. A thread that has a connection
+    keeps it. With the client's `release_connections`, a pooled connection is returned in both cases, before the hooks.
 
     `idle_timeout` covers the block and the wait for a connection, which raises `Aborted` with `NO_CONNECTION` after
     three quarters of it. The other arguments, the errors and the behavior in a `TestCase` are those of `atomic`.
@@ -89,6 +84,8 @@ def _allow_statements(**_: object) -> None:
 
 
 class _ReservingBlock(Block):
+    _is_borrowed = False  # the block took the connection from a pool, and returns it unless code may rely on its state
+
     def has_connection(self) -> bool:
         return self._connection.connection is not None
 
@@ -99,16 +96,50 @@ class _ReservingBlock(Block):
         self._enter()
         self.tracer = Tracer(self._connection, Traces())  # it only rejects additions, so it follows no statements
         self.added = self.tracer.added
-        if takes_connection and not self._releases:
-            self._releases = True
-            self._connection.execute_wrappers.append(self._keep_if_changed)
-            self._outermost.callback(self._connection.execute_wrappers.remove, self._keep_if_changed)
+        if takes_connection and not self._releases and getattr(self._connection, "pool", None):
+            self._releases = self._is_borrowed = True
+            self._outermost.enter_context(self._watching_statements())
 
     def start_with(self, statement: str) -> None:
-        self.execute(statement)
+        if not self._is_borrowed:
+            self.execute(statement)
+            return
+        with self._connection.cursor() as cursor:
+            cursor.execute(f"{statement}; SHOW search_path; SHOW role")  # a SELECT would rule out SET TRANSACTION
+            self._path_and_role = [cursor.fetchone()[0] for _ in iter(cursor.nextset, None)]
+
+    def release(self) -> None:
+        if not self._is_kept_for_hooks():
+            super().release()
+
+    def _is_kept_for_hooks(self) -> bool:
+        """Hooks may rely on a setting that the SDK cannot see, such as one that a function has made."""
+        return self._is_borrowed and self._has_committed and bool(self._hooks)
+
+    @contextmanager
+    def running_hooks(self) -> Iterator[None]:
+        try:
+            with super().running_hooks():
+                yield
+        finally:
+            if self._is_kept_for_hooks():
+                super().release()
+
+    def _run_hooks(self) -> None:
+        with self._watching_statements():
+            super()._run_hooks()
+
+    @contextmanager
+    def _watching_statements(self) -> Iterator[None]:
+        # Django's execute_wrapper() would remove the last wrapper, which may be one that the application has added.
+        self._connection.execute_wrappers.append(self._keep_if_changed)
+        try:
+            yield
+        finally:
+            self._connection.execute_wrappers.remove(self._keep_if_changed)
 
     def _keep_if_changed(self, execute: Callable[..., Any], statement: object, *arguments: Any) -> Any:
-        """Keep a connection whose settings the block changes, because hooks and later queries may rely on them."""
-        if _CHANGES_SESSION.search(str(statement)):
+        """Keep a connection whose settings the block changes, because later queries may rely on them."""
+        if self._is_borrowed and changes_session(statement, self._connection.connection):
             self._releases = False
         return execute(statement, *arguments)
