@@ -10,11 +10,15 @@ import pytest
 from differential import LOCAL, UNDECIDED, Differs, Programs, Run, in_join, refused
 from django.conf import settings
 from django.db import connection, models, transaction
+from django.test import RequestFactory
+from local_commits import guide_example
 from support import eventually, free_ports, running
 from test_differential_django import DjangoTable
 
 from assent_tx import Client
 from assent_tx._tx import Attempt
+
+TENANTS = guide_example("tenants.py")
 
 
 def is_listening(port):
@@ -32,6 +36,14 @@ def table(database, till, endpoints):
         CACHEOPS_REDIS=f"redis://127.0.0.1:{port}",
         CACHEOPS={"shop.cacheops": {"ops": "all", "timeout": 3600}},
         CACHALOT_ONLY_CACHABLE_TABLES=["cachalot_note"],
+        CACHEOPS_PREFIX=TENANTS["cache_prefix"],
+        CACHES={
+            "default": {
+                "BACKEND": "django.core.cache.backends.locmem.LocMemCache",
+                "KEY_FUNCTION": TENANTS["cache_key"],
+            }
+        },
+        ALLOWED_HOSTS=["*"],
     )
     django.setup()
     with DjangoTable(database, till, endpoints) as table:
@@ -137,6 +149,37 @@ def test_a_failed_invalidation_does_not_undo_an_action(table):
     program(ways=("action",))(work)
     seen = table.observe(program["work"], "action", aborts=False)
     assert (seen["error"], seen["events"], seen["log"]) == (None, ["hook, order visible"], ["ZeroDivisionError"])
+
+
+@pytest.mark.parametrize("cache", ["cacheops", "cachalot"])
+def test_an_action_invalidates_the_cache_of_its_tenant_as_in_the_guide(cache, cached, table):
+    model = cached[cache]
+
+    def view(_):
+        try:
+            return list(model.objects.values_list("text", flat=True))
+        finally:
+            connection.close()
+
+    def pages():
+        requests = [RequestFactory().get("/", HTTP_HOST=f"{name}.example.com:8000") for name in ("north", "south")]
+        with ThreadPoolExecutor(1) as thread:
+            return list(thread.map(TENANTS["select_tenant"](view), requests))
+
+    def work(run):
+        run.write("order")
+        TENANTS["select_in_handler"]("north")
+        model.objects.create(text="order")
+
+    for name in "north", "south":
+        table.admin.execute(f"DROP SCHEMA IF EXISTS {name} CASCADE; CREATE SCHEMA {name}")
+        table.admin.execute(f"CREATE TABLE {name}.{model._meta.db_table} AS SELECT '{name}' AS text")
+    assert pages() == [["north"], ["south"]]
+    table.admin.execute(f"DELETE FROM south.{model._meta.db_table}")  # shows that the pages come from the cache
+    program = Programs()
+    program(ways=("action",))(work)
+    assert table.observe(program["work"], "action", aborts=False)["error"] is None
+    assert pages() == [["north", "order"], ["south"]]
 
 
 def test_the_private_members_exist(table):
