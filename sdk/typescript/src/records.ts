@@ -68,6 +68,8 @@ export abstract class Records {
   protected abstract read(): Promise<number[]>;
 }
 
+export const RECORD_PREFIX = "SET LOCAL assent.added_";
+
 /** A record is a local setting. Its value is unique, because a test's outer transaction keeps the settings of earlier calls. */
 export class PostgresRecords extends Records {
   readonly #token = newId();
@@ -78,7 +80,7 @@ export class PostgresRecords extends Records {
 
   protected async write(record: number): Promise<void> {
     try {
-      await this.query(`SET LOCAL assent.added_${record} = '${this.#token}'`);
+      await this.query(`${RECORD_PREFIX}${record} = '${this.#token}'`);
     } catch (error) {
       // An earlier error has aborted the transaction. Only a rollback to an earlier savepoint can save it.
       if (!hasCode(error, "25P02")) throw error;

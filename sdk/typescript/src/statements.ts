@@ -2,7 +2,7 @@
 // tells MySQL's records what to expect.
 import { setImmediate as nextTurn } from "node:timers/promises";
 import type { NestedTransactions } from "./nested.js";
-import type { Records } from "./records.js";
+import { RECORD_PREFIX, type Records } from "./records.js";
 
 export type Method = (...args: unknown[]) => unknown;
 
@@ -25,7 +25,8 @@ export class Statements {
     connection.query = (...args) => {
       const [, release, rollback, name] = SAVEPOINT.exec(textOf(args[0])) ?? [];
       this.#records.noteStatement();
-      if (!name) this.#nested.noteWork();
+      // A record is not work. An ORM may send it only after its nested transaction has failed.
+      if (!name && !textOf(args[0]).startsWith(RECORD_PREFIX)) this.#nested.noteWork();
       if (!name || release || name.startsWith("assent_")) return query.apply(connection, args);
       const end = this.#begin(name, Boolean(rollback));
       const callback = args.at(-1);

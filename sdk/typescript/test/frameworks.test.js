@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { AsyncResource } from "node:async_hooks";
 import { randomUUID } from "node:crypto";
 import { after, before, describe, test } from "node:test";
+import { setImmediate as nextTurn } from "node:timers/promises";
 import { Assent, localDrizzle, localPrisma, participant } from "@assent-tx/sdk";
 import { fromDrizzle } from "@assent-tx/sdk/drizzle";
 import { fromPg } from "@assent-tx/sdk/pg";
@@ -331,4 +332,18 @@ void describe("TypeORM's statements from a shared queue", () => {
     await assert.rejects(late, /transaction has ended/);
     assert.deepEqual(await takeOrders(), []);
   });
+});
+
+test("TypeORM drops an operation whose nested transaction fails before the operation's record is sent", async (t) => {
+  source.subscribers.push({ beforeQuery: () => nextTurn() });
+  t.after(() => source.subscribers.pop());
+  const recorder = new Recorder();
+  await recorder.commit(localTypeorm("shop-db", source), async (manager, operations) => {
+    await manager.query("INSERT INTO orders (id) VALUES ('a')");
+    operations.push(PAY);
+    const fail = async () => (operations.push({ ...PAY, payload: 2 }), undo());
+    await assert.rejects(manager.transaction(fail), Undo);
+  });
+  const payloads = recorder.submissions[0].operations.map((operation) => operation.payload);
+  assert.deepEqual([payloads, await takeOrders()], [[1], ["a"]]);
 });
