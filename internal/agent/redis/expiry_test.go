@@ -90,8 +90,19 @@ func TestReservedFieldSurvivesARestart(t *testing.T) {
 func TestAddThatCreatesAKeyDoesNotOverwriteAnotherClient(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
-	c := f.prepare(`{"op":"add","key":"quota","by":1,"ttl":60}`)
-	f.do("SET quota 7")
-	f.finish(c, participant.PhaseCommit, participant.OutcomeRolledBack)
-	f.expect("GET quota", "7")
+	for _, c := range []struct {
+		condition string
+		outcome   participant.Outcome
+		want      string
+	}{
+		{``, participant.OutcomeCommitted, "8"},
+		{`,"max":5`, participant.OutcomeRolledBack, "7"},
+		{`,"expect":null`, participant.OutcomeRolledBack, "7"},
+	} {
+		f.do("DEL quota")
+		call := f.prepare(`{"op":"add","key":"quota","by":1,"ttl":60` + c.condition + `}`)
+		f.do("SET quota 7")
+		f.finish(call, participant.PhaseCommit, c.outcome)
+		f.expect("GET quota", c.want)
+	}
 }

@@ -112,8 +112,9 @@ function operations.add(c, key, slot)
   if c.max and after > tonumber(c.max) then return nil, 'bound', 'the sum would be above the max of ' .. c.max end
   if c.ttl and not slot.present then
     -- An older agent may commit the branch, and would ignore the ttl of an add. With absent, the set cannot overwrite
-    -- a value that another client has written since.
-    c.stored = {at = c.at, op = 'set', key = c.key, value = decimal(after), ttl = c.ttl, absent = true}
+    -- a value that another client has written since. This version then commits the add instead.
+    local add = {at = c.at, op = 'add', key = c.key, by = c.by, min = c.min, max = c.max, absent = c.absent}
+    c.stored = {at = c.at, op = 'set', key = c.key, value = decimal(after), ttl = c.ttl, absent = true, otherwise = add}
     return operations.set(c.stored, key, slot)
   end
   store(key, slot, decimal(after))
@@ -144,6 +145,7 @@ local function step(plan, c)
     return 'type', 'the key holds a ' .. key.type .. ', not a ' .. required
   end
   local slot = slotOf(plan, key, c.field)
+  if c.otherwise and slot.present then return step(plan, c.otherwise) end
   if c.absent and slot.present then return 'expectation', 'expected no value, but there is one' end
   if c.exists and not slot.present then return 'expectation', 'expected a value, but there is none' end
   if (c.expect or c.op == 'get' or c.op == 'add') and not load(plan, slot, c) then
