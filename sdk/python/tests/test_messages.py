@@ -1,11 +1,12 @@
 """Bytes in a message's value are rejected before they can become JSON."""
 
 import socket
+from collections import deque
 from dataclasses import dataclass
 from typing import Any
 
 import pytest
-from pydantic import BaseModel
+from pydantic import BaseModel, Field
 
 from assent_tx import Client, Operation
 from assent_tx._added import snapshot
@@ -16,6 +17,10 @@ REJECTION = r"messages\[1\]\.value holds bytes.*value_base64"
 
 class Model(BaseModel):
     value: bytes
+
+
+class Aliased(BaseModel):
+    body: bytes = Field(serialization_alias="value")
 
 
 @dataclass
@@ -36,6 +41,14 @@ def test_bytes_are_rejected_when_sent_or_copied(message: Any) -> None:
         wire_operation(publish(message))
     with pytest.raises(TypeError, match=REJECTION):
         snapshot([publish(message)])
+
+
+@pytest.mark.parametrize("kind", [iter, deque])
+def test_messages_need_not_be_a_list(kind: Any) -> None:
+    with pytest.raises(TypeError, match=REJECTION):
+        snapshot([Operation("events", {"messages": kind([{}, Aliased(body=b"a")])}, action="publish")])
+    (copy,) = snapshot([Operation("events", {"messages": kind([{"value": 1}])}, action="publish")])
+    assert copy.payload == {"messages": [{"value": 1}]}
 
 
 def test_submit_rejects_bytes() -> None:

@@ -1,6 +1,6 @@
 """The check of messages for a broker's agent."""
 
-from collections.abc import Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
 from ._settings import env
@@ -11,7 +11,10 @@ _SWITCH = "ASSENT_ALLOW_BYTES_IN_VALUE"
 def checked_payload(action: str | None, payload: Any) -> Any:
     """Return the payload, unless a message has bytes as its `value`, which consumers would get as a quoted string."""
     messages = _member(payload, "messages") if action == "publish" else None
-    for index, message in enumerate(messages if isinstance(messages, list | tuple) else ()):
+    if isinstance(messages, Iterator) and isinstance(payload, Mapping):  # it can be read only once
+        messages = list(messages)
+        payload = {**payload, "messages": messages}
+    for index, message in enumerate(messages if isinstance(messages, Collection) else ()):
         if isinstance(_member(message, "value"), bytes | bytearray | memoryview) and env(_SWITCH) != "true":
             raise TypeError(
                 f"messages[{index}].value holds bytes, but is published as JSON: send "
@@ -22,5 +25,7 @@ def checked_payload(action: str | None, payload: Any) -> Any:
 
 
 def _member(value: object, name: str) -> Any:
-    """Return a member of a mapping, a dataclass or a model, or None."""
+    """Return a member of a mapping, a dataclass or a model, or None. A model's members have their names in JSON."""
+    if hasattr(value, "model_dump"):
+        value = value.model_dump(by_alias=True)
     return value.get(name) if isinstance(value, Mapping) else getattr(value, name, None)
