@@ -55,10 +55,11 @@ func (r *run) allowsCommit(i int) bool {
 
 // isDispatched reports whether proceed has nothing left to do for branch i: the branch has responded, or its call is
 // retried until it does. Retries end only while a decision is proposed, so stopDeciding resets the progress.
+// An execute that a new leader is still repeating does not count, because the prepare must replace it.
 func (r *run) isDispatched(i int) bool {
-	a := r.t.Branches[i].Action
+	a, b := r.t.Branches[i].Action, &r.branches[i]
 	mayBeCalled := a == nil || a.Progress == txn.Started
-	return r.allowsCommit(i) || mayBeCalled && !r.branches[i].idle()
+	return r.allowsCommit(i) || mayBeCalled && !b.idle() && b.phase != PhaseExecute
 }
 
 // CheckRuns recomputes what the leader remembers about the branches of its transactions, and reports a difference.
