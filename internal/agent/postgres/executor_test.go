@@ -148,7 +148,9 @@ func textNeverArrivesInAnotherEncoding(t *testing.T, b *fixture) {
 	db := open(t, dsn)
 	mustExec(t, db, `CREATE FUNCTION recode(name text) RETURNS text LANGUAGE sql AS $$SELECT set_config('client_encoding', name, true)$$`)
 	a := start(t, dsn, nil)
-	recode := func(name string) string { return sqlOp(`UPDATE account SET note = recode('` + name + `') WHERE id = 1`) }
+	recode := func(name string) string {
+		return sqlOp(`UPDATE account SET note = recode('` + name + `') WHERE id = 1`)
+	}
 	for _, insert := range []string{
 		sqlOp(`INSERT INTO effect (marker) VALUES ('é')`), op(`{"sql":"INSERT INTO effect (marker) VALUES ($1)","args":["é"]}`),
 	} {

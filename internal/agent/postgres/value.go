@@ -35,7 +35,8 @@ const checkEncoding = `SELECT 1 / (pg_catalog.current_setting('client_encoding')
 // dependsOnEncoding reports whether a statement or its arguments have a byte that is not ASCII.
 func dependsOnEncoding(text string, args [][]byte) bool {
 	notASCII := func(r rune) bool { return r > unicode.MaxASCII }
-	return strings.ContainsFunc(text, notASCII) || slices.ContainsFunc(args, func(arg []byte) bool { return bytes.ContainsFunc(arg, notASCII) })
+	return strings.ContainsFunc(text, notASCII) ||
+		slices.ContainsFunc(args, func(arg []byte) bool { return bytes.ContainsFunc(arg, notASCII) })
 }
 
 // encodeValue encodes a value as JSON. Numbers, booleans and JSON keep their type, and numbers keep the
