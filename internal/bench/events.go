@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -22,6 +23,13 @@ type event struct {
 	value string // JSON
 
 	began, committed, received time.Time
+	// committedLocally is set for a local commit, whose client gets its response well after its database has committed.
+	committedLocally time.Time
+}
+
+// delay returns the time from the commit to the consumer, which may get the event before the client gets its response.
+func (e *event) delay() time.Duration {
+	return max(e.received.Sub(cmp.Or(e.committedLocally, e.committed)), 0)
 }
 
 // eventLog audits the consumer: it must receive exactly the committed events, and those of each key in commit

@@ -46,11 +46,17 @@ func (w *postgresWorkload) setUp(ctx context.Context, dir string) ([]string, err
 	if err := w.cfg.checkDSNs(); err != nil {
 		return nil, err
 	}
+	numbers := map[string]int{} // of the databases, by address and name
 	for i, dsn := range w.cfg.DSNs {
 		cfg, err := pgxpool.ParseConfig(inSchema(dsn))
 		if err != nil {
 			return nil, fmt.Errorf("the DSN of database %d is not valid", i+1) // pgx's error may hold the password
 		}
+		name := fmt.Sprint(cfg.ConnConfig.Host, " ", cfg.ConnConfig.Port, " ", cfg.ConnConfig.Database)
+		if earlier, found := numbers[name]; found { // two branches would wait for each other's rows
+			return nil, fmt.Errorf("databases %d and %d are the same: name another database in each --dsn", earlier, i+1)
+		}
+		numbers[name] = i + 1
 		cfg.MaxConns = int32(min(w.cfg.Concurrency+2, 80))
 		pool, err := pgxpool.NewWithConfig(ctx, cfg)
 		if err != nil {

@@ -92,7 +92,7 @@ type QueueResult struct {
 	Events          int     `json:"events"`            // committed and audited
 	EventsPerSecond float64 `json:"events_per_second"` // at full load, until the consumer has the last one
 	CommitP50       float64 `json:"commit_p50_ms"`     // from the client's request to its response
-	DelayP50        float64 `json:"delay_p50_ms"`      // from that response to the consumer
+	DelayP50        float64 `json:"delay_p50_ms"`      // from that response, or from a local COMMIT, to the consumer
 	DelayP99        float64 `json:"delay_p99_ms"`
 }
 
@@ -247,8 +247,8 @@ func (q *queueRun) round(ctx context.Context, both *pair, duration time.Duration
 			return err
 		}
 		p.events += len(events)
-		for _, e := range events { // the consumer may get an event before the client gets its response
-			p.commits, p.delays = append(p.commits, e.committed.Sub(e.began)), append(p.delays, max(e.received.Sub(e.committed), 0))
+		for _, e := range events {
+			p.commits, p.delays = append(p.commits, e.committed.Sub(e.began)), append(p.delays, e.delay())
 		}
 	}
 	return nil
@@ -337,7 +337,13 @@ func (q *queueRun) commitLocally(ctx context.Context, e *event) error {
 		return errors.Join(err, tx.Rollback())
 	}
 	publish := assent.Operation{Service: eventService, Action: "publish", Order: "accounts/" + strconv.Itoa(e.key), Payload: q.payload(e)}
-	_, err = q.client.Commit(ctx, assent.Local(service(0), tx), assent.Submission{Operations: []assent.Operation{publish}})
+	local := assent.Local(service(0), tx)
+	commit := local.Commit
+	local.Commit = func(ctx context.Context) error {
+		defer func() { e.committedLocally = time.Now() }()
+		return commit(ctx)
+	}
+	_, err = q.client.Commit(ctx, local, assent.Submission{Operations: []assent.Operation{publish}})
 	return err
 }
 

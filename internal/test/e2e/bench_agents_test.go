@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -173,8 +174,8 @@ func TestBenchPublishesWithALocalCommit(t *testing.T) {
 	t.Parallel()
 	r := benchReport[bench.QueueReport](t, "--participants", "nats", "--inside", "--dsn", natstest.Start(t).URL(),
 		"--outbox", pgtest.Start(t).DSN("postgres"), "--update", "local", "--concurrency", "4", "--rounds", "1", "--duration", "800ms", "--warmup", "50ms")
-	if r.WithUpdate.Assent.Events == 0 || r.AgentRSS != 0 {
-		t.Errorf("got %+v, want events, and no separate agent", r)
+	if r.WithUpdate.Assent.Events == 0 || r.WithUpdate.Assent.DelayP50 == 0 || r.AgentRSS != 0 {
+		t.Errorf("got %+v, want events that follow their commits, and no separate agent", r)
 	}
 }
 
@@ -187,6 +188,16 @@ func TestBenchPaymentsOnOneServer(t *testing.T) {
 		"--concurrency", "4", "--rounds", "1", "--duration", "300ms", "--warmup", "50ms")
 	if r.Forms[0].Committed == 0 || r.Forms[1].Committed == 0 || r.AgentRSS != 0 {
 		t.Errorf("got %+v, want commits in both forms, and no separate agent", r)
+	}
+}
+
+func TestBenchRejectsOneDatabaseForTwoParticipants(t *testing.T) {
+	t.Parallel()
+	dsn := pgtest.Start(t).DSN("postgres")
+	cmd := exec.CommandContext(t.Context(), must(t, released), "bench", "--participants", "postgres", "--dsn", dsn, "--dsn", dsn)
+	out, err := cmd.CombinedOutput()
+	if err == nil || !strings.Contains(string(out), "databases 1 and 2 are the same") {
+		t.Errorf("got %v: %s", err, out)
 	}
 }
 
