@@ -162,12 +162,13 @@ func (c *benchCmd) config(binary string) bench.Config {
 	if kind == "http" || kind == "postgres-agents" {
 		kind = "postgres"
 	}
+	inside := c.Inside || len(c.Orders) > 0 // each form of an order says where its agents run
 	return bench.Config{
 		Binary: binary, Dir: c.Dir, URL: c.URL, Credentials: c.Credentials, Nodes: c.Nodes, Shards: c.Shards, NodeCPU: c.NodeCPU,
 		Concurrency: max(c.Concurrency, 1), Branches: max(c.Branches, 1), Keys: max(c.Keys, 0), Payload: max(c.Payload, 0),
 		Services: max(c.Services, 0), Open: max(c.Open, 0), Actions: c.Actions,
 		Rounds: max(c.Rounds, 1), Duration: c.Duration, Warmup: c.Warmup,
-		DSNs: c.DSN, Agent: kind, Apart: c.Participants == "postgres-agents" || kind != "postgres" && !c.Inside,
+		DSNs: c.DSN, Agent: kind, Apart: c.Participants == "postgres-agents" || kind != "postgres" && !inside,
 	}
 }
 
