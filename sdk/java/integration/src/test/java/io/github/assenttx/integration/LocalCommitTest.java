@@ -74,6 +74,7 @@ import org.springframework.dao.DataAccessException;
 import org.springframework.dao.DataIntegrityViolationException;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
+import org.springframework.jdbc.datasource.SingleConnectionDataSource;
 import org.springframework.jdbc.support.JdbcTransactionManager;
 import org.springframework.orm.jpa.EntityManagerHolder;
 import org.springframework.transaction.PlatformTransactionManager;
@@ -495,6 +496,19 @@ class LocalCommitTest {
     }
     audit("20", "30", "70");
     Await.equal(List.of("1"), () -> bank.query("SELECT id FROM receipt"));
+  }
+
+  @Test
+  void exampleWithADatabaseForEachTenantCommits() throws Exception {
+    String tenant = "acme";
+    Map<String, String> agents = Map.of(tenant, "shop-db");
+    Map<String, DataSource> pools = Map.of(tenant, context.getBean(DataSource.class));
+    assent.commit(agents.get(tenant), pools.get(tenant), (db, operations) -> {
+      JdbcTemplate jdbc = new JdbcTemplate(new SingleConnectionDataSource(db, true));
+      operations.add(Operation.of("bank", Map.of("op", "debit", "account", 1, "amount", 20)));
+      return jdbc.update("INSERT INTO purchase VALUES (?, ?)", 5, 20);
+    });
+    audit("20");
   }
 
   @ParameterizedTest
