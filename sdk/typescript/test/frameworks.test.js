@@ -84,7 +84,7 @@ void describe("a branch's savepoints", () => {
       for (const step of steps) await (STEPS[step]?.(tx) ?? tx.db.query(step));
     });
 
-  test("fail the transaction only if a rollback has passed over a deferred step", async (t) => {
+  test("fail the transaction only if a rollback undoes a deferred step", async (t) => {
     const assent = client(t);
     for (const steps of [
       ["SAVEPOINT a", "defer", "SAVEPOINT b", "RELEASE b", "ROLLBACK TO a"],
