@@ -21,7 +21,8 @@ type World struct {
 	Met   Counters
 	Lines *Lines // nil disables logging
 
-	twins map[*txn.State]*Twins
+	twins       map[*txn.State]*Twins
+	auditCredit int // see AuditRuns
 }
 
 // NewWorld returns the initial world for a seed.
