@@ -30,21 +30,24 @@ export function sitePath(page: string): string {
   return page.replace(/\bREADME(?=\.md$)/, "index");
 }
 
-/** Returns the sidebar, which has the headings and links of the manual's index. The groups of its first section start open. */
+/** Returns the sidebar, which has the sections, subsections and links of the manual's index. Only its first section starts open. */
 export function sidebar(): DefaultTheme.SidebarItem[] {
-  const groups: { text: string; collapsed: boolean; items: DefaultTheme.SidebarItem[] }[] = [];
-  let sections = 0;
+  const sections: DefaultTheme.SidebarItem[] = [];
+  let items: DefaultTheme.SidebarItem[] = []; // of the latest heading
   for (const line of readFileSync(path.join(root, "docs/README.md"), "utf8").split("\n")) {
-    if (line.startsWith("## ")) {
-      sections++;
-    }
-    const heading = /^##+ (.*)/.exec(line);
+    const heading = /^(###?) (.*)/.exec(line);
     if (heading) {
-      groups.push({ text: heading[1], collapsed: sections > 1, items: [] });
+      const [, level, text] = heading;
+      items = [];
+      if (level === "##") {
+        sections.push({ text, collapsed: sections.length > 0, items });
+      } else {
+        sections.at(-1)?.items?.push({ text, items });
+      }
     }
     for (const [, text, target] of line.matchAll(/\[([^\]]+)\]\(([^)]+)\)/g)) {
-      groups.at(-1)?.items.push({ text, link: "/" + sitePath(path.posix.join("docs", target)) });
+      items.push({ text, link: "/" + sitePath(path.posix.join("docs", target)) });
     }
   }
-  return groups.filter((group) => group.items.length > 0);
+  return sections;
 }
