@@ -1,4 +1,4 @@
-// Command patterns runs one of the patterns of docs/start/choosing-a-pattern.md against a coordinator:
+// Command patterns runs one of the patterns of examples/patterns/README.md against a coordinator:
 //
 //	scripts/go.sh run ./examples/patterns saga
 //

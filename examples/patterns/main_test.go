@@ -16,16 +16,16 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// Each pattern prints the output that the manual shows, even on a second run against the same coordinator,
-// and the manual quotes its code verbatim.
+// Each pattern prints the output that the README shows, even on a second run against the same coordinator,
+// and the README quotes its code verbatim.
 func TestPatternsMatchTheManualsCodeAndOutput(t *testing.T) {
 	t.Setenv("ASSENT_URL", assenttest.Start(t).URL)
-	page := read(t, "../../docs/start/choosing-a-pattern.md")
+	page := read(t, "README.md")
 	for _, name := range append(slices.Sorted(maps.Keys(patterns)), "saga") {
 		t.Run(name, func(t *testing.T) {
 			before, after, found := strings.Cut(page, "$ scripts/go.sh run ./examples/patterns "+name+"\n")
 			if !found {
-				t.Fatal("the manual does not run it")
+				t.Fatal("the README does not run it")
 			}
 			want, _, _ := strings.Cut(after, "```")
 			var out strings.Builder
