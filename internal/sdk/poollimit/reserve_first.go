@@ -12,9 +12,12 @@ import (
 //
 //   - A call takes a slot before it submits, and frees it when it has a connection or fails.
 //   - A submission that is stuck frees its slot, so that a hung service or a hot key does not hold up other calls.
-//     When the response arrives, the call counts again, even above the limit.
-//   - A call that waits long for its connection lowers the limit to what the pool has served. Each call that gets its
-//     connection promptly raises the limit by one again.
+//     A submission counts as stuck when later ones overtake it. When its response arrives, the call counts again,
+//     even above the limit.
+//   - If all submissions are slow, one of them frees its slot every slowSubmission. That admits four extra calls a
+//     second, which test whether other work is quick.
+//   - A call that waits long for its connection lowers the limit to the number of calls that the pool serves in a
+//     quarter of the allowed time. Each call that gets its connection promptly raises the limit by one again.
 //   - Free slots go alternately to the oldest and the newest waiter. No call starves, and a new call does not queue
 //     behind a whole backlog that is bound for a hung service.
 //   - A waiter is late when a quarter of its time is left, and would often run its actions only to undo them. Late
