@@ -11,12 +11,12 @@ import (
 // background work last, and the fifth is offered to it first.
 
 const (
-	// One turn in backgroundEvery is offered to background work first.
+	// One turn in backgroundEvery is offered to background work first. See TestUsersDoNotStarveAnImport.
 	backgroundEvery = 5
 	// A Group's timeout is rounded down to groupBits leading bits, or by up to 3%. That bounds the size of a LoanRequest.
 	groupBits = 6
 	// An overloaded queue never empties, so its timeout counts as at least minFloodingMs. It then goes ahead of jobs with
-	// a timeout of a minute or more, but not of more patient users.
+	// a timeout of a minute or more, but not of more patient users. See TestUsersAreNoBackgroundWorkBesideAnImpatientFlood.
 	minFloodingMs = 20_000
 )
 

@@ -1,5 +1,8 @@
 // Package flow decides how much work Assent accepts, and when Assent calls a service. The package is pure: times are
-// inputs, in microseconds of a monotonic clock. DESIGN.md has the reasons, and the scenario behind each constant.
+// inputs, in microseconds of a monotonic clock. DESIGN.md explains the design, and the alternatives that were rejected.
+//
+// A tuning constant or refinement stays only if a test fails without it, and its comment names that test. The tests are
+// in this package, internal/test/sim/overload, internal/core/shard and internal/node/rm/queue.
 //
 //	request --> Limit, Pool --> Backlog --> log --> Lane --> service
 //	            hard limits,    waiting             slots,      |

@@ -4,9 +4,11 @@ import "github.com/assent-tx/assent/internal/protocol/failure"
 
 const (
 	// OutageUs is how long calls must keep failing before their receiver counts as down. An ordinary restart of the
-	// receiver takes less time, and so does not count.
+	// receiver takes less time, and so does not count. See TestFailFastGivesUpOnAVoterThatIsDown.
 	OutageUs = 5_000_000
 	// The interval between probes of a failing receiver equals the length of the outage so far, clamped to this range.
+	// Without the minimum, every call would try a failed instance first. See TestCallsAreSpreadOverHealthyInstances and
+	// TestProbesAreAtMostEightSecondsApart.
 	minProbeUs, maxProbeUs = 250_000, 8_000_000
 )
 

@@ -15,15 +15,18 @@ import (
 
 const (
 	// Turns are marginPercent further apart than the rate demands. A provider that accepts one call at a time would
-	// otherwise reject the call after any call that was slightly delayed.
+	// otherwise reject the call after any call that was slightly delayed. See TestFloodCommitsTheDeclaredRate.
 	marginPercent = 2
 	// A turn is lent at most aheadUs before its time. That must cover requestIntervalUs and a round trip between nodes. It is
 	// short so that a turn goes to the call that needs it most by then.
+	// See TestNodesKeepToTheRateWithADistantOrUnreachableLender.
 	aheadUs = 200_000
 	// LoanTimeoutUs is how long a node waits for a loan, and how long the lender waits for a node's next request.
+	// See TestNodesKeepToTheRateWithADistantOrUnreachableLender.
 	LoanTimeoutUs = 500_000
 	// Calls that did not wait put the next turn off by at most maxDebtUs, plus two intervals. Otherwise the
 	// retries of commits during an outage would block new work for hours afterwards.
+	// See TestCallsWithoutATurnDelayLaterTurnsWithinABound.
 	maxDebtUs = 10_000_000
 )
 
@@ -35,7 +38,8 @@ type LoanRequest struct {
 	// BusyUs is how long the node knows all turns to be taken.
 	BusyUs int64 `json:"busy_us"`
 	// BackgroundDebt is the number of further calls that the work needs which the node has started with turns for
-	// background work since its previous request. Those calls go ahead of users, so each cancels one such turn.
+	// background work since its previous request. Those calls go ahead of users, so each cancels one such turn. Otherwise
+	// an import with several steps would take the users' turns. See TestUsersGoBeforeAnImport.
 	BackgroundDebt int `json:"background_debt,omitzero"`
 }
 

@@ -2,11 +2,14 @@ package flow
 
 const (
 	// Messages are behind once their calls have been waiting for turns, without a break, for longestBurstUs. That lets a
-	// burst be validated. For as long again after a skipped validation, lagRelapseUs is enough.
+	// burst be validated. For as long again after a skipped validation, lagRelapseUs is enough, or the deliveries
+	// would fall far behind again and again. See TestFloodOfValidationsStopsNeitherCommitsNorDeliveries and
+	// TestDeliveriesKeepUpWithValidatedMessages.
 	longestBurstUs, lagRelapseUs = 20_000_000, 3_000_000
 	// A message needs a turn for its validation and one for its delivery.
 	turnsPerMessage = 2
 	// maxExcess lets a dozen validations arrive at once beside a backlog that shrinks.
+	// See TestShrinkingOutboxSkipsNoValidation.
 	maxExcess = 12 * turnsPerMessage
 )
 

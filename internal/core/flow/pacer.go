@@ -4,8 +4,10 @@ import "slices"
 
 const (
 	// A node that wants more turns than it has got asks again after requestIntervalUs.
+	// See TestNodesKeepToTheRateWithADistantOrUnreachableLender.
 	requestIntervalUs = 50_000
 	// A turn can be used until graceUs after its time, so that a late timer or a busy slot loses nothing.
+	// See TestFloodedNodesShareWhatOthersLeave.
 	graceUs = 100_000
 )
 

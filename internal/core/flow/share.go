@@ -12,6 +12,7 @@ type Pool struct {
 }
 
 // NewPool applies the fair-share rule to the last 1/reserveDivisor of a limit, which keeps room for small users.
+// See TestIdentityCannotTakeTheLastPlacesThroughManyServices.
 const reserveDivisor = 8
 
 // NewPool returns the pool for a limit, given how much of the limit is still free. The fair-share rule applies only when
@@ -35,6 +36,7 @@ type recentRequests struct {
 	accepted int64
 }
 
+// recentAccepted sets how soon old requests fade. See TestUserThatHasStoppedFloodingBecomesSmall.
 const recentAccepted = 512
 
 func (r *recentRequests) add(u User, accepted bool) {
