@@ -19,7 +19,8 @@ import (
 //
 // With an order key, a further request precedes the mark; see message_order.go.
 //
-// The function may fail after the submission, so every failure before the mark releases the other services.
+// The operations are already prepared when the function runs. So after any failure before the mark, the call requests a
+// rollback, which releases the other services. Package poollimit explains the slots.
 
 const defaultReserveFirstLimit = 128
 
@@ -131,13 +132,19 @@ func (c *Client) ReserveFirst(ctx context.Context, s Submission, work LocalWork)
 	return t, err
 }
 
-// firstCall is one call of Client.ReserveFirst. Its LocalTx has no functions until begin has set them.
+// firstCall is one call of Client.ReserveFirst. The function fields of its LocalTx, such as Rollback, are nil until begin
+// has got a connection.
 type firstCall struct {
 	localCall
 	work LocalWork
 }
 
-// markWork is like localCall.mark. cancelBegin ends ctx.
+// markWork takes a slot, submits the operations, takes a connection, runs the caller's function, and writes the mark. It
+// does not commit. If the submission is already decided, as after a refusal or for a duplicate, markWork returns that
+// outcome without taking a connection. If a later step fails or panics, markWork rolls the local transaction back, and
+// leaves it to its caller to cancel the operations.
+//
+// l.cancelBegin must cancel ctx: that is how a wait for a connection, or a function that takes too long, is interrupted.
 func (l *firstCall) markWork(ctx context.Context) (*Transaction, error) {
 	slot, blockers := l.c.reserveLimits.Take(ctx, l.work.Service)
 	if slot == nil {
@@ -183,7 +190,8 @@ func (l *firstCall) noSlot(ctx context.Context, blockers int) error {
 	})
 }
 
-// timeForMark returns how long after this response the coordinator runs the check by itself.
+// timeForMark returns how long the call has, from this response, to run its mark and commit. After that time, the
+// coordinator runs the check without waiting for the call.
 func (s *submitted) timeForMark(requestedIdle time.Duration) time.Duration {
 	idle, _ := time.ParseDuration(s.IdleTimeout) // 0 if it is absent
 	idle = cmp.Or(idle, requestedIdle, defaultIdleTimeout)
@@ -230,7 +238,8 @@ func (l *localCall) abortWith(reason, message string, cause error) error {
 	return fmt.Errorf("%w: %w", l.abort, cause)
 }
 
-// adopt makes the result of LocalWork.Begin the call's transaction, so that it is rolled back even if it is unfit.
+// adopt makes the result of LocalWork.Begin the call's transaction, and then validates it. In that order, even an
+// invalid transaction is rolled back.
 func (l *firstCall) adopt(local LocalTx) error {
 	l.local = local
 	l.local.Service = l.work.Service
@@ -342,7 +351,8 @@ func (l *firstCall) markOnMySQL(ctx context.Context, got *submitted) error {
 	return nil
 }
 
-// markFailed also looks at the time, because a late mark can get a serialization failure in place of AS012.
+// markFailed returns the error for a mark that has failed. A late mark can get a serialization failure in place of AS012,
+// so any failure after the allowed time is reported as a timeout.
 func (l *firstCall) markFailed(err error) error {
 	if sqlState(err) == "AS012" || time.Since(l.readyAt) >= l.allowed {
 		return l.tooSlow(err)
