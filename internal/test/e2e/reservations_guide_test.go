@@ -221,7 +221,7 @@ func reservationRecipe(t *testing.T, table string) (schema, operations string) {
 	}[table]
 	creates := cmp.Or(map[string]string{"wallet": "entry"}[table], table) // two recipes have a wallet
 	page := reservationsGuide
-	if table == "coupon" || table == "wallet" {
+	if table == "seat" || table == "coupon" || table == "wallet" {
 		page = "docs/reference/custom-reservations.md"
 	}
 	return blocks(t, page, "sql", "CREATE TABLE "+creates)[0], blocks(t, page, "yaml", holds)[0]
