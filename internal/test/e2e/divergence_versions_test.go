@@ -143,9 +143,10 @@ func replaceUnderOldLeader(t *testing.T, r *release) {
 	replaceLast("n4")
 	awaitGate(c.Nodes[2], diverged)
 
-	t.Log("after the runbook's step, the replacement and the rest of the upgrade succeed")
+	t.Log("after the snapshots are renewed, the replacement and the rest of the upgrade succeed")
 	stale := map[*serveproc.Process]string{first: newestSnapshot(t, first), c.Nodes[1]: newestSnapshot(t, c.Nodes[1])}
-	step := exec.CommandContext(ctx, "sh", "-ec", `assent() { "$BINARY" "$@"; }`+"\n"+blocks(t, "docs/reference/runbook.md", "sh", "padding")[0])
+	script := blocks(t, "docs/reference/compatibility.md", "sh", "padding")[0]
+	step := exec.CommandContext(ctx, "sh", "-ec", `assent() { "$BINARY" "$@"; }`+"\n"+script)
 	step.Env = append(os.Environ(), "BINARY="+current, "ASSENT_ENDPOINTS="+first.URL, "URL="+first.URL, "ROUNDS=2")
 	if out, err := step.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
