@@ -10,6 +10,23 @@ import (
 	"github.com/assent-tx/assent/internal/node/replog"
 )
 
+// A cluster of one shard grows in these steps. A crash is safe at each:
+//
+//  1. The leader runs the checks (cluster/grow.go). Every node syncs its history and takes a snapshot. After a crash,
+//     nothing has changed.
+//  2. The leader logs GROW, which names the new shards' first voters. GROW has no effect if the members have changed, or
+//     if the copies of the locks would exceed its size bound. After a crash, the record either commits or is lost.
+//  3. Each replica splits its state into seeds (txn/grow.go), and the leader steps down. After a crash, the replay of the
+//     log repeats the split.
+//  4. Each first voter stores the new shards' terms and seeds (replog/grow.go), and each node syncs its history. After a
+//     crash, they are written again.
+//  5. Each node writes the new count to identity.json. That write is atomic.
+//  6. Each node restarts, and abandons any agent that has not stopped, as a crash would. The shards elect leaders, and the
+//     balancer spreads the leaders over the nodes.
+//
+// A node that was down replays GROW later. If a snapshot skips GROW, or the node has diverged, its new replicas start empty,
+// and their leaders fill them. docs/internals/protocol.md#growth has the invariants.
+
 // StoreGrowth converts the data directory to the cluster's new number of shards, and stops the log and the API. It
 // waits for no participant. Call it when Driver.Outgrown is closed. Then close the node or end its process, and start a new
 // node on the directory. After an error or a crash, that node is outgrown again.

@@ -13,8 +13,9 @@ import (
 //  1. It notes which transactions each shard has seen (backup_extent.go), and which versions of the services'
 //     declarations the open transactions may have used (declaration.go).
 //  2. It redistributes the shards, if their number changes (reshard.go).
-//  3. Each shard flags its undecided transactions, and starts the new incarnation (restored.go).
-//  4. It rebuilds the order queues and the lock tables from the homes (reconcile_locks.go).
+//  3. Each shard flags its undecided transactions, and starts the new incarnation (restored.go). It also expires the ids
+//     up to the time of the restore, and raises the version of each service's declarations (restartVersions).
+//  4. It rebuilds the order queues (rebuildQueues, ticketLateOrders) and the lock tables (reconcile_locks.go) from the homes.
 //
 // Step 4 must come last. It may grant a transaction its locks and so change its status, but the flags of step 3 depend
 // on the status that the transaction had in the backup.

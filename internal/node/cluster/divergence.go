@@ -11,12 +11,16 @@ import (
 // Replicas detect divergence by hashing their state at the same log index. Each replica reports its hash in its node's
 // status. The shard's leader counts the voters' reports, and appends the majority's hash to the log, which ends the
 // reports for that index. The hash for an index never changes, so a late status does no harm. Only voters are counted,
-// and nodes of older versions report no hash.
+// and nodes of version 0.9.0 or earlier report no hash. If voters differ and no hash has a majority, the leader only
+// reports the dispute. A leader of version 0.9.0 or earlier logs its own hash instead, and the record does not show that.
 //
 // A replica that contradicts the logged hash is "set aside": it reports no more hashes, and must not act as the leader.
 // The replica remains a Raft voter. It may even win an election, because it may be the only live voter with the latest
 // entries. The replica then replicates those entries, and transfers the leadership. A node whose replica of shard 0 is
 // set aside does the same in all its shards; see driver.Driver.IsBarred.
+//
+// After such a verdict, the leader takes a snapshot (snapshotAfterVerdicts). The diverged replica records the verdict in its
+// data directory, so that it stays set aside after a restart.
 
 func (c *Cluster) watchDivergence() {
 	r := c.running.Load()

@@ -8,6 +8,14 @@
 //
 // Calls carry that name, so the evidence is safe even before the coordinator has noticed the change.
 //
+// When the leader of shard 0 sees a new run, or several runs at once, it takes these steps:
+//
+//  1. It records that no run is verified.
+//  2. It waits until a single run remains, and compares the history with the service's records.
+//  3. It compares again after settleTime, to cover late acknowledgements from the old server.
+//  4. It records the new run as verified. If commits are lost, this step waits until an operator has resolved them, or
+//     until RecoveryTime has passed.
+//
 // Start with Verifier.check, which checks one service, and then read compare.go. A check probes every instance, which
 // also shows the instance's health to package queue.
 package lostcommits

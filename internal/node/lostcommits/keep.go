@@ -13,6 +13,10 @@ import (
 // The advice for a transaction rests on the records at all its services, including those that have lost nothing. So none of them
 // has a verified run while the transaction is in the recovery list. A lower forgotten_below would not stop their clean-up: an
 // agent remembers the highest one, and applies it to a restored database as soon as that is verified.
+//
+// The verifier looks for such services after each comparison, and at each interval. That would be too late after a restore
+// of the cluster, which expires all earlier ids at once. A restored shard with hazards or old open transactions therefore
+// sends no watermark for its first five minutes; see justRestored in package driver.
 
 // RecoveryTime limits how long a transaction in the recovery list holds back the clean-up of its services.
 const RecoveryTime = 7 * 24 * time.Hour
