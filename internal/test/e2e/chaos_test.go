@@ -88,7 +88,11 @@ type fault struct {
 // be atomic and match its reported outcome, the list history must be strictly serializable,
 // nothing may stay open, prepared or locked, replicas must agree, and commits must resume.
 //
-// The cluster is secured, with minimal roles. Finally it is restored from a backup under load.
+// The cluster has three nodes and three shards, and calls two SQLite ledgers and two PostgreSQL servers. Each node is behind
+// a proxy, so each direction of each link can fail separately. Work must continue during a fault if a quorum and all
+// participants are healthy, and otherwise as soon as the fault ends. The audit runs every 90 seconds.
+//
+// The cluster is secured, with minimal roles, unless the test has -chaos.plain. Finally it is restored from a backup under load.
 func TestChaos(t *testing.T) {
 	length := time.Duration(*chaosMinutes * float64(time.Minute))
 	ctx, cancel := context.WithTimeout(t.Context(), 2*length+10*time.Minute)

@@ -38,6 +38,8 @@ var killSlowServers = flag.Bool("kill.slow", false, "kill Kafka and RabbitMQ, wh
 const stepTimeout = 3 * time.Minute
 
 // testShop is a shop on one node with several shards. Each agent is between a balancer and a wire.
+// The shop is the system of `assent demo --full`. Its audit, in internal/demo/shop, reads each database and broker with that
+// server's own client library.
 type testShop struct {
 	*shop.Shop
 	t      *testing.T

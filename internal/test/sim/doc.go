@@ -15,5 +15,5 @@
 // Each seeded simulator embeds a World, which holds the virtual clock and event queue, the random number
 // generator, and the counts of the situations reached. Seeds runs many seeds as one test.
 //
-// DESIGN.md describes what each simulator models and asserts.
+// Each simulator's package comment describes its model. DESIGN.md says how to run and extend them, and what they assert.
 package sim

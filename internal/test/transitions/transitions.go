@@ -1,6 +1,7 @@
 // Package transitions checks a participant against the transitions of package outcome. It sends every kind of call
 // to a branch in every state, and compares the response, the branch's later behavior and the work's effect with
-// outcome.Next. Its own tests cover the Go SDK and the agents, and those of sdk/sql cover the SQL functions.
+// outcome.Next. Its own tests cover the Go SDK and the agents, including their fast paths, groups and Redis scripts.
+// Those of sdk/sql cover the SQL functions.
 package transitions
 
 import (

@@ -85,6 +85,9 @@ var anomalies = []struct {
 	},
 }
 
+// TestAnomalies runs each schedule, from G0 to G2, as interactive transactions across two PostgreSQL databases. It checks
+// which transaction waits and which aborts, and that some serial order explains the result. As a control, each schedule
+// must fail with wrong keys.
 func TestAnomalies(t *testing.T) {
 	t.Parallel()
 	server := pgtest.Start(t)

@@ -21,6 +21,11 @@ var guarantees = []struct {
 	{"drain", drainLetsTransactionsFinish},
 }
 
+// TestWays checks each guarantee in each way, with the Go client, three nodes, three shards and PostgreSQL. The subtests are
+// named GUARANTEE/WAY.
+//
+// A one-phase commit cannot abort afterwards, or contradict its own decision. So undo/onephase requires that the transaction
+// uses two phases instead, and in hazard/onephase the branch contradicts an operator's settlement.
 func TestWays(t *testing.T) {
 	s := startSystem(t)
 	for _, g := range guarantees {

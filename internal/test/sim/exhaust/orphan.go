@@ -7,7 +7,7 @@ import (
 )
 
 // This file models a sweep or an operator who ends an orphan in any way that localcommit.Rule and package orphan allow.
-// Other events may come between the steps:
+// The deciding database may be silent meanwhile. Other events may come between the steps:
 //
 //	look up the transaction --> check, and get a ruling --> commit or roll back
 

@@ -10,7 +10,10 @@ import (
 )
 
 // A restore stops the cluster, and rewinds the log and the oracle's records to a backup. Clients, databases and
-// participants keep their state, and the old cluster's calls may still arrive.
+// participants keep their state, and the old cluster's calls may still arrive. A branch accepts those calls until the
+// restored cluster has called it.
+//
+// The backup may be from any moment. The ids that it lacks are expired, or just unknown if the restore was prepared early.
 
 type backup struct {
 	snapshot []byte

@@ -8,7 +8,8 @@
 // serializable (internal/test/support/check). It must also be reproduced by replaying the committed transactions in
 // the order of their decisions (internal/test/support/check/replay). With several shards, that is the order in which
 // the decisions became durable, because locks are held until then. At the end, every transaction must have
-// ended, no lock may be held, and the lists must contain exactly what was committed.
+// ended, no lock may be held, and the lists must contain exactly what was committed. The checkers ignore only
+// the order of adjacent appends that commute.
 package sessions
 
 import (

@@ -13,4 +13,11 @@
 // happens to earlier ones, and most of them use neither the unresponsive service nor the unavailable
 // shard. These clients must not be rejected or delayed, messages and memory must stay proportional to the
 // load, and locks must be released on time. Each guarantee is checked by a method of the auditor (audit.go).
+//
+// A run has one to three shards, each on its own node with a fast, ordered log (node.go). A faulty service is silent or
+// rejects connections. The clocks of nodes and clients are off by up to two hours. A backup may also be taken under load,
+// and restored together with its participants (backup.go).
+//
+// Most limits are set low enough for a run to exceed them (options.go). The limit on the claims that are examined cannot
+// be lowered, so every fourth seed has a load that is high enough to exceed it. TestRealLimits uses the default limits.
 package steady
