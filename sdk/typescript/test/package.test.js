@@ -80,8 +80,8 @@ test("the guide's example works with the tarball", async (t) => {
     if (program) start(process.execPath, [program]);
     await registered("bank");
 
-    assert.equal((await run([process.execPath, "shop.js"], env)).stdout, blocks("text")[1]);
-    assert.equal((await run([process.execPath, "checkout.js"], env)).stdout, blocks("text")[0]);
+    assert.equal((await run([process.execPath, "shop.js"], env)).stdout, blocks("text")[0]);
+    assert.equal((await run([process.execPath, "checkout.js"], env)).stdout, blocks("text")[1]);
     assert.equal((await run([process.execPath, "prisma-shop.js"], env)).stdout, blocks("text")[2]);
     await until(async () => (await bank.prepared()).length + (await shop.prepared()).length === 0);
     assert.equal(await bank.value("SELECT balance FROM account"), "45");
