@@ -26,8 +26,9 @@ func TestLinksInDocsResolve(t *testing.T) {
 	if len(repo.anchors) < 20 {
 		t.Fatalf("only %d pages below %s: not the module's root?", len(repo.anchors), *root)
 	}
-	delete(repo.texts, "internal/test/arch/links_test.go")      // its fixture is broken on purpose
-	delete(repo.texts, "internal/protocol/reason/reasons.yaml") // its links are checked in the page that it generates
+	delete(repo.texts, "internal/test/arch/links_test.go")       // its fixture is broken on purpose
+	delete(repo.texts, "internal/test/arch/error_index_test.go") // its fixture has pages of its own
+	delete(repo.texts, "internal/protocol/reason/reasons.yaml")  // its links are checked in the page that it generates
 	t.Run("pages", func(t *testing.T) { report(t, repo.brokenLinks()) })
 	t.Run("sources", func(t *testing.T) { report(t, repo.brokenReferences()) })
 	t.Run("files", func(t *testing.T) { report(t, repo.missingFiles()) })
