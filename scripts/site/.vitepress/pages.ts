@@ -16,6 +16,7 @@ export const pages: string[] = [
   "README.md",
   "CHANGELOG.md",
   "CONTRIBUTING.md",
+  "examples/patterns/README.md",
   "examples/shop/README.md",
   "examples/stripe/README.md",
   "deploy/compose/README.md",
