@@ -20,6 +20,10 @@ import (
 //
 // After a crash before step 5, Open starts only shard 0, whose machine finds again that it has grown. Before step 3, the
 // machine replays the split and has the same seeds. From step 3 on it has none, and the stored seeds are complete.
+//
+// A quorum has GROW in its logs, and each of those replicas derives its own seeds. A follower that is behind the leader's first
+// entry gets shard 0's seed as a snapshot instead, and starts with empty groups. An empty group has no configuration, so it can
+// vote, but cannot start an election.
 
 // Seeds are the first snapshots of a grown cluster's shards.
 type Seeds struct {

@@ -11,6 +11,27 @@ import (
 	"github.com/assent-tx/assent/internal/test/sim"
 )
 
+// The auditor checks these invariants, in the functions that follow each in parentheses:
+//
+//   - An action's do is called only once the caller's log shows it started, and everything that it waits for is prepared or
+//     has a logged response. (called, ready)
+//   - An undo follows ABORT and the undos of later actions. Unless the service keeps tombstones, it also follows the response to
+//     do, and carries its result. (called, undoneBefore, act)
+//   - An after-commit action waits for all other branches, for its delay and, after a hazard, for an operator. (called)
+//   - No delay and no saga's timeout ends early, even after a wrong clock was corrected. (called, checkTimeout)
+//   - Payloads are kept until the branch ends, and no call has an id that its service was allowed to forget. (called,
+//     notForgotten)
+//   - COMMIT matches what every service did, and a branch that the log shows as ended has ended. (decided, ends)
+//   - No other transaction uses a key until all of its holder's branches at that service have ended. (use, over)
+//   - An action ends as not contacted only if no attempt left a node, and as a hazard only a minute after a recorded doubt.
+//     (ends)
+//   - A paused shard calls no service, and begins, decides and forgets nothing. (called, checkPause)
+//   - If the effects of a restored saga contradict its outcome, the saga was listed as a hazard. (finalForked)
+//   - A transaction with a started action yields only while it waits for a lock. (recorded)
+//   - Replicas and restored snapshots equal a replay of the log, which is consistent after every entry. (commit, apply, save)
+//   - Everything ends. Committed actions took effect once, aborted ones were undone or never ran, and each check agrees with its
+//     local transaction. (final)
+
 // book holds what the log records about a transaction. Its int fields are log indexes; 0 means not yet.
 type book struct {
 	begun     bool

@@ -6,6 +6,15 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
+// The auditor sees every entry when it first commits, and every call, message and response. It checks these invariants:
+//
+//   - An abort has a real cause: a no vote, a client's rollback, an older transaction, or a timeout that ran in full under the
+//     leader that reports it. A failover therefore aborts nothing.
+//   - "Not found" and "not decided" follow an entry that the responding node proposed after the request.
+//   - Replicas have equal hashes at equal indexes, and no request waits at a shard that does not lead.
+//   - When the faults stop, every transaction ends, no lock or claim remains, replicas equal a replay of the log, and every key
+//     accepts an append and a read.
+
 // group is the auditor of one shard. It holds the authoritative committed log and records what the
 // shard's replicas did and reported.
 type group struct {

@@ -13,6 +13,9 @@ import (
 // This file models what nodes do when a cluster of one shard grows. All other faults continue meanwhile.
 //
 //	a leader proposes GROW --> each node applies it --> stores its seeds, or crashes first --> restarts with all shards
+//
+// Nodes restart at different times, or skip GROW with a snapshot. Members do not change until every shard has had a leader. A
+// node that still runs one shard must never lead again.
 
 // growth is the state of a run that grows.
 type growth struct {

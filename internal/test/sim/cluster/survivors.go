@@ -17,6 +17,9 @@ import (
 // This file restores from survivors. It copies the disks of replicas while the cluster runs, as if their nodes had been
 // cut off at that moment. The cluster goes on, and may overwrite their tails. Later it is taken to be lost, and a backup
 // is salvaged from copies of different ages. The restored cluster runs beside the old one, which does not notice.
+//
+// No uncommitted entry may count as committed, and locks that are still needed must be held. The restored cluster runs against
+// copies of the participants, and must report every outcome that differs from the old cluster's.
 
 // The situations that a batch of RunSurvivors must reach.
 var (

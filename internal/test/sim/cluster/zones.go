@@ -10,6 +10,7 @@ import (
 )
 
 // In a run with zones, the real planner chooses the voters while the cluster grows, and whole zones are cut off.
+// Every shard must keep a voter in each zone, and elect a leader while any one zone is cut off.
 
 const zoneCount = 3
 

@@ -100,6 +100,9 @@ func (w *world) heldByLostVote(id txnid.ID) bool {
 
 // restsRewound is rests for a transaction whose decision the backup lacks. If the backup lacks all of it, nothing
 // can run or undo its actions.
+//
+// A branch may stay prepared only if its mark may have been cleaned up. A transaction from the backup must end as its client did,
+// or else be a hazard.
 func (w *world) restsRewound(t int) {
 	f, l := &w.facts[t], &w.locals[t]
 	truth := sim.Abort

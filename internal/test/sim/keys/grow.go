@@ -6,6 +6,9 @@ import (
 	"github.com/assent-tx/assent/internal/test/sim"
 )
 
+// In a run that grows, hazards keep their idempotency keys, and new shards read the archive of shard 0. Quiet shards must reach
+// the highest watermark, and no watermark may pass the latest forgotten id.
+
 var (
 	grewWithHazard   = situations.New("a hazard moved to a new shard")
 	inheritedAHolder = situations.New("a new shard found a holder in the archive of shard 0")

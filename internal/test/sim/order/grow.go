@@ -6,6 +6,9 @@ import (
 	"github.com/assent-tx/assent/internal/test/sim"
 )
 
+// In a run that grows, queues, undoable actions and local commits continue. Backups from before and after the growth are
+// restored. The term of a transaction's calls must never fall.
+
 var (
 	grewWithQueues = situations.New("the cluster grew while messages were in other shards' queues")
 	grewWithSaga   = situations.New("the cluster grew while a transaction with an undoable action was open")

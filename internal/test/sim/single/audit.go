@@ -6,6 +6,32 @@ import (
 	"github.com/assent-tx/assent/internal/test/sim"
 )
 
+// The auditor checks these invariants, in the functions that follow each in parentheses:
+//
+//   - The first decision for an id is final. A commit covers all branches, and each of them voted for it. (commits, aborts,
+//     agree)
+//   - No call precedes its BEGIN or decision, and only the branches that a COMMIT lists receive a commit. (called)
+//   - A response matches the log or, in one phase, the participant. "Not found" and "not decided" require a record that was
+//     proposed after the request. (told, refused)
+//   - An id never begins twice, after ABORT(id), or below the watermark. A branch executes once, and takes effect if and only if
+//     it commits. (begun, executed, committedAt, finalBooks)
+//   - No other transaction uses the keys of a prepared branch. Tokens increase on every key, and no transaction overtakes an
+//     older waiter. (executed, checkToken, fair)
+//   - Logged acknowledgements are true. A transaction ends after all of them, and is forgotten only after that and below the
+//     watermark. (acks, over, agree)
+//   - A hazard exists exactly where a participant violated the contract, and is visible until resolved. (acks, agree, finalBooks)
+//   - forgotten_below never passes an open transaction or an id that may still begin. (called)
+//   - An entry from another term changes nothing, and a shard leads only after its own LEAD. (durable, leadership)
+//   - A request gets at most one response, immediately if it is canceled. Queues and appends respect their limits, and no Tick is
+//     scheduled in the past. (reply, act, bounds, wake)
+//
+// The auditor reads only two facts from the oracle, and checks that both are plausible: whether a BEGIN was rejected, and the
+// expiry watermark.
+//
+// When the faults stop, one participant stays down, and every transaction that does not use it must end. Once that participant
+// returns, no transaction, lock, request or prepared branch may remain. A new transaction must commit on every key that was used,
+// services must drain, every outcome must be forgotten after its retention, and old submissions must not execute again.
+
 // auditor keeps independent records for one shard: the contents of the log, the work done by
 // participants, and the responses sent to clients.
 type auditor struct {
