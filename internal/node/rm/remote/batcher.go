@@ -26,6 +26,13 @@ import (
 //	single calls ──────────────────► probe ─────────────────────────────────────────► batches
 //	      ▲                            │ otherwise                                       │ a batch fails
 //	      └──────────── pause ◄────────┴─────────────────────────────────────────────────┘
+//
+// What a failed batch means for its calls depends on the failure:
+//
+//   - The response is not a 200 of JSON lines, such as a 404 after a downgrade. The calls are sent again at once, one by one.
+//   - A line is missing, oversized, truncated or malformed. Only that line's call fails, with an unknown outcome.
+//   - A line has an unknown id, or repeats an id. The line is ignored, and all calls keep their responses.
+//   - The connection breaks, or the calls time out before any line arrives. Each call whose line has not arrived fails.
 
 const (
 	// maxBatchedCallBytes bounds the body and headers of a call in a batch. Larger calls gain nothing from
