@@ -222,7 +222,7 @@ func (r *reader) openChecked() *Open {
 	return c
 }
 
-// AppendStart appends a START command.
+// AppendStart appends a START command. A replica ignores a START that follows a decision.
 func AppendStart(dst []byte, c *Start) []byte {
 	dst = append(append(dst, byte(kindStart)), c.ID[:]...)
 	return appendIndices(flag(dst, c.Voted), c.Branches)
@@ -232,7 +232,8 @@ func (r *reader) start() *Start {
 	return &Start{ID: r.id(), Voted: r.bool(), Branches: r.indices(nil)}
 }
 
-// AppendActed appends an ACTED command.
+// AppendActed appends an ACTED command. A replica ignores the record unless the action was started and has no response
+// yet, or is a message that has yet to be delivered.
 func AppendActed(dst []byte, c *Acted) []byte {
 	k := kindActed
 	if len(c.Masked) > 0 {

@@ -17,7 +17,8 @@ type Doubt struct {
 	Reason string // the reason given in the refusal
 }
 
-// AppendDoubt appends a DOUBT command. The reason is truncated to MaxMessageBytes.
+// AppendDoubt appends a DOUBT command. The reason is truncated to MaxMessageBytes. A replica ignores the record unless
+// the transaction has aborted, and the action was started and has no response yet.
 func AppendDoubt(dst []byte, c Doubt) []byte {
 	dst = append(append(dst, byte(kindDoubt)), c.ID[:]...)
 	return str(uv(dst, uint64(c.Branch)), truncate(c.Reason))

@@ -3,19 +3,21 @@ package txn
 // This file encodes the records and the snapshot data of locks that span shards. See foreign.go for their
 // meaning.
 
-// AppendLocked appends a LOCKED command.
+// AppendLocked appends a LOCKED command. A replica ignores the record unless the transaction is active, and the record
+// names its latest request to that shard.
 func AppendLocked(dst []byte, c Locked) []byte {
 	dst = append(append(dst, byte(kindLocked)), c.ID[:]...)
 	return uv(uv(uv(dst, uint64(c.Shard)), uint64(c.Request)), c.Token)
 }
 
-// AppendYield appends a YIELD command.
+// AppendYield appends a YIELD command. A replica ignores the record under the same conditions as a LOCKED, and also if
+// the transaction is interactive.
 func AppendYield(dst []byte, c Yield) []byte {
 	dst = append(append(dst, byte(kindYield)), c.ID[:]...)
 	return uv(uv(dst, uint64(c.Shard)), uint64(c.Request))
 }
 
-// AppendClaim appends a CLAIM command.
+// AppendClaim appends a CLAIM command. A replica ignores the record if it knows that request or a later one.
 func AppendClaim(dst []byte, c *ClaimCmd) []byte {
 	dst = append(append(dst, byte(kindClaim)), c.ID[:]...)
 	dst = flag(uv(uv(dst, c.AgeMs), uint64(c.Request)), c.Whole)

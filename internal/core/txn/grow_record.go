@@ -4,7 +4,7 @@ import "fmt"
 
 // This file encodes the record and the snapshot data of a growth. See grow.go for their meaning.
 
-// AppendGrow appends a GROW command.
+// AppendGrow appends a GROW command. State.CheckGrow says when a replica rejects the record.
 func AppendGrow(dst []byte, c Grow) []byte {
 	dst = appendPlace(append(dst, byte(kindGrow)), c.Shards, c.Voters)
 	return str(str(uv(uv(dst, c.MembersVersion), c.MaxCopyBytes), c.By), truncate(c.Reason))

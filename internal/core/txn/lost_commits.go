@@ -96,7 +96,7 @@ type Compared struct {
 	Unknown     bool       // also add the ids in Lost to Verification.Unknown
 }
 
-// AppendCompared appends a COMPARED command.
+// AppendCompared appends a COMPARED command. A replica rejects the record if the service's generation has changed.
 func AppendCompared(dst []byte, c *Compared) []byte {
 	start := len(dst)
 	dst = uv(str(append(dst, byte(kindCompared)), c.Service), c.Generation)
