@@ -6081,7 +6081,8 @@ type Service struct {
 	RequireKeys bool `protobuf:"varint,6,opt,name=require_keys,proto3" json:"require_keys,omitempty"`
 	// Limits on the calls to it.
 	Limits *ServiceLimits `protobuf:"bytes,7,opt,name=limits,proto3" json:"limits,omitempty"`
-	// Changes only when the service is removed and registered again.
+	// Changes when the service is removed and registered again, or changes its isolation, its lock
+	// partitions, or the capabilities with which it prepares.
 	Generation uint64 `protobuf:"varint,8,opt,name=generation,proto3" json:"generation,omitempty"`
 	// Whether it accepts new transactions.
 	State ServiceState `protobuf:"varint,9,opt,name=state,proto3,enum=assent.v1.ServiceState" json:"state,omitempty"`
