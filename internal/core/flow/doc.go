@@ -1,7 +1,7 @@
 // Package flow decides how much work Assent accepts, and when Assent calls a service. The package is pure: times are
 // inputs, in microseconds of a monotonic clock. DESIGN.md explains the design, and the alternatives that were rejected.
 //
-// A tuning constant or refinement stays only if a test fails without it, and its comment names that test. The tests are
+// A tuning constant or refinement stays only if a test fails without it. The comments cite those tests, which are
 // in this package, internal/test/sim/overload, internal/core/shard and internal/node/rm/queue.
 //
 //	request --> Limit, Pool --> Backlog --> log --> Lane --> service
