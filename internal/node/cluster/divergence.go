@@ -19,8 +19,8 @@ import (
 // entries. The replica then replicates those entries, and transfers the leadership. A node whose replica of shard 0 is
 // set aside does the same in all its shards; see driver.Driver.IsBarred.
 //
-// After such a verdict, the leader takes a snapshot (snapshotAfterVerdicts). The diverged replica records the verdict in its
-// data directory, so that it stays set aside after a restart.
+// A replica that is set aside records that verdict in its data directory, so that it stays set aside after a restart. The
+// leader then takes a snapshot, from which a replacement can start (snapshotAfterVerdicts).
 
 func (c *Cluster) watchDivergence() {
 	r := c.running.Load()

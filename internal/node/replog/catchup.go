@@ -12,9 +12,9 @@ import (
 // then need one snapshot after another, forever. So the leader keeps the entries until the follower has caught up, as
 // long as the follower responds and the entries do not take too much disk space.
 //
-// If the kept entries exceed Config.MaxCatchUpBytes, the link is probably slower than the log grows. The leader also gives up
-// before its disk runs short, because a follower must not make its leader reject transactions. The leader tracks the followers
-// that are catching up only in memory, so a new leader starts over.
+// The leader gives up once the kept entries exceed Config.MaxCatchUpBytes, because the link is then probably slower than the
+// log grows. It also gives up before its disk runs short, because a follower must not make its leader reject transactions. The
+// leader tracks the followers that are catching up only in memory, so a new leader starts over.
 
 // catchUpSilence is how long a follower may be silent, on top of the election timeout, before the leader stops keeping
 // entries for it. Responses also stop when the follower is removed or this node loses its leadership, so the timeout
