@@ -1121,7 +1121,7 @@ const (
 // RegistryService manages the services that participate in transactions.
 type RegistryServiceClient interface {
 	// Register a service, or atomically replace its endpoints and limits. Replacing a registration
-	// keeps its generation.
+	// keeps its generation, except for the changes that Service.generation names.
 	PutService(ctx context.Context, in *PutServiceRequest, opts ...grpc.CallOption) (*Service, error)
 	// Get a service's registration and health.
 	GetService(ctx context.Context, in *GetServiceRequest, opts ...grpc.CallOption) (*Service, error)
@@ -1275,7 +1275,7 @@ func (c *registryServiceClient) ResolveLostCommits(ctx context.Context, in *Reso
 // RegistryService manages the services that participate in transactions.
 type RegistryServiceServer interface {
 	// Register a service, or atomically replace its endpoints and limits. Replacing a registration
-	// keeps its generation.
+	// keeps its generation, except for the changes that Service.generation names.
 	PutService(context.Context, *PutServiceRequest) (*Service, error)
 	// Get a service's registration and health.
 	GetService(context.Context, *GetServiceRequest) (*Service, error)
