@@ -313,8 +313,8 @@ shard needs none of that: use assent cluster grow.
 The restored cluster has no record of what happened after the backup. Transactions that ended
 since then are unknown to it, and their IDs are rejected as expired rather than run again. The
 exception is an ID that a wrong clock has dated after the restore, which can run again. Restore
-the participants to the same point in time, or reconcile them: docs/guides/backup.md, "Backup and
-restore". The restored cluster's fencing tokens are greater than all those of the old cluster.`
+the participants to the same point in time, or reconcile them: docs/guides/reconcile.md.
+The restored cluster's fencing tokens are greater than all those of the old cluster.`
 }
 
 // Each incarnation has its own range of Raft terms. Participants reject calls from a term older than the
