@@ -57,10 +57,27 @@ export default defineConfig({
     search: {
       provider: "local",
       options: {
+        // These functions are copied into the browser as text, so they can use nothing from outside their bodies.
         miniSearch: {
+          options: {
+            // A name such as max_prepared_transactions or 0.12.0 is a term of its own, besides its parts.
+            tokenize: (text: string) =>
+              (text.match(/[\p{L}\p{N}]+(?:[_.][\p{L}\p{N}]+)*/gu) ?? []).flatMap((name) =>
+                /_|\D\.|\.\D/.test(name) ? [name, ...name.split(/[_.]/)] : [name],
+              ),
+            // People type whole questions, whose small words would match almost every section.
+            processTerm: (term: string) =>
+              /^(a|an|and|are|at|do|does|from|how|i|if|in|is|it|my|of|the|to|what|why|with)$/i.test(term)
+                ? null
+                : term.toLowerCase(),
+          },
           searchOptions: {
             // Help texts and history would crowd out the guides. A page about a term goes before sections that mention it.
-            boostDocument: (id: string, _term: string, section?: Record<string, unknown>) => {
+            // But the changelog is what a search for a version wants.
+            boostDocument: (id: string, term: string, section?: Record<string, unknown>) => {
+              if (/^\d+\.\d+\.\d+$/.test(term)) {
+                return id.includes("CHANGELOG") ? 3 : 1;
+              }
               if (/reference\/commands|internals?\/|CHANGELOG/.test(id)) {
                 return 0.3;
               }
