@@ -513,7 +513,7 @@ aborts:
     doc: A participant refused. The message is the participant's.
   - code: TIMEOUT
     summary: timed out while waiting for participants
-    doc: The transaction's timeout expired. The message says what it was waiting for.
+    doc: The transaction's [timeout](../start/timeouts.md) expired. The message says what it was waiting for.
   - code: LOCK_TIMEOUT
     retry: "yes"
     summary: timed out while waiting for a lock
