@@ -155,28 +155,29 @@ func (l *Locks) operations() (operations []operation) {
 
 // uses returns the lock operations of a transaction that ended between from and to.
 func uses(granted []grant, from, to int64) (operations []operation) {
-	held := map[string]bool{}
+	grants := map[string]int{} // by key
 	for _, g := range granted {
-		if g.call >= from && !held[g.key] {
+		if g.call >= from && grants[g.key] == 0 {
 			// The transaction may have ended right after this grant, so it held the key for only an instant
 			// as far as the history shows.
-			operations = append(operations, operation{g.key, use{g.id, g.mode, once}, nil, g.call, g.reply})
+			operations = append(operations, operation{g.key, use{id: g.id, mode: g.mode, what: once}, nil, g.call, g.reply})
 			continue
 		}
-		operations = append(operations, operation{g.key, use{g.id, g.mode, gets}, nil, g.call, g.reply})
-		held[g.key] = true
+		operations = append(operations, operation{g.key, use{id: g.id, mode: g.mode, what: gets}, nil, g.call, g.reply})
+		grants[g.key]++
 	}
-	for _, key := range slices.Sorted(maps.Keys(held)) {
-		operations = append(operations, operation{key, use{granted[0].id, 0, ends}, nil, from, to})
+	for _, key := range slices.Sorted(maps.Keys(grants)) {
+		operations = append(operations, operation{key, use{id: granted[0].id, what: ends, grants: grants[key]}, nil, from, to})
 	}
 	return operations
 }
 
 // use is one operation on a key's lock.
 type use struct {
-	id   string
-	mode Mode
-	what usage
+	id     string
+	mode   Mode
+	what   usage
+	grants int // for ends: how often the transaction was granted the key
 }
 
 type usage uint8
@@ -187,8 +188,13 @@ const (
 	ends
 )
 
-// held maps each transaction that holds a key to its lock mode.
-type held map[string]Mode
+// held has the transactions that hold a key.
+type held map[string]holder
+
+type holder struct {
+	mode   Mode
+	grants int
+}
 
 var lockModel = porcupine.Model{
 	Init: func() any { return held{} },
@@ -224,17 +230,17 @@ func lockTiming(s any, o operation) timing {
 // apply reports whether u is legal and returns the next state. States are never modified in place.
 func (h held) apply(u use) (bool, held) {
 	mine := h[u.id]
-	u.mode = mine.with(u.mode)
-	if u.what != ends && u.mode == mine {
-		return true, h
-	}
 	if u.what == ends {
+		if mine.grants < u.grants { // a grant that followed the end would never be released
+			return false, h
+		}
 		next := maps.Clone(h)
 		delete(next, u.id)
 		return true, next
 	}
-	for id, m := range h { // order does not matter: all holders must be compatible
-		if id != u.id && !u.mode.beside(m) {
+	mode := mine.mode.with(u.mode)
+	for id, other := range h { // order does not matter: all holders must be compatible
+		if id != u.id && mode != mine.mode && !mode.beside(other.mode) {
 			return false, h
 		}
 	}
@@ -242,6 +248,6 @@ func (h held) apply(u use) (bool, held) {
 		return true, h
 	}
 	next := maps.Clone(h)
-	next[u.id] = u.mode
+	next[u.id] = holder{mode, mine.grants + 1}
 	return true, next
 }

@@ -49,6 +49,27 @@ func TestManyConcurrentRequestsGetAVerdict(t *testing.T) {
 	})
 }
 
+// A transaction that is submitted in one request may end while its grants are still unconfirmed. If the search could place the
+// end before a grant, that grant would never be released. Only a much later writer would reveal the mistake, and the search
+// would first try it for every subset of the readers in between.
+func TestTransactionEndsOnlyAfterItsGrants(t *testing.T) {
+	for name, blocked := range map[string]string{
+		"first grant":  "B S 1-12; B end 2-13 committed",
+		"second grant": "B S 1-12; B S 1-12; B end 2-13 committed",
+	} {
+		t.Run(name, func(t *testing.T) {
+			history := []string{"A U 0-10", blocked, "A end 11-14 committed"}
+			for i := range 40 {
+				at := 20 + 10*i
+				history = append(history, fmt.Sprintf("R%d S %d-%d; R%[1]d end %[4]d-%[5]d committed", i, at, at+2, at+1, at+3))
+			}
+			legal := strings.Join(append(history, "C X 500-501"), "; ")
+			requireVerdict(t, lockings(t, legal).Check(), true)
+			requireVerdict(t, lockings(t, legal+"; D S 502-503; C end 504-505 committed").Check(), false)
+		})
+	}
+}
+
 func TestSearchThatTimesOutFails(t *testing.T) {
 	operations := statusOperations(asked(t, "submit 0-200 open; look 1-99 not found"+crowd("look @ open")))
 	unpruned := model{statusModel, func(any, operation) timing { return anyTime }}
