@@ -4,7 +4,6 @@
 package monitoring
 
 import (
-	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -42,14 +41,20 @@ func TestFindingsAlertsAndRunbookSectionsMatch(t *testing.T) {
 	for _, r := range rules(t) {
 		alerts = append(alerts, r.Alert)
 		kind := findings.Kind(r.Labels["finding"])
-		if findings.Alerts[kind] != r.Alert || kind.Runbook() != r.Annotations["runbook_url"] {
+		if kind.Alert() != r.Alert || kind.Runbook() != r.Annotations["runbook_url"] {
 			t.Errorf("%s has the finding %q and the runbook %q", r.Alert, kind, r.Annotations["runbook_url"])
 		}
 	}
 	for _, m := range regexp.MustCompile(`(?m)^### (Assent\w+)$`).FindAllSubmatch(read(t, "../../docs/reference/runbook.md"), -1) {
 		sections = append(sections, string(m[1]))
 	}
-	want := slices.Sorted(maps.Values(findings.Alerts))
+	var want []string
+	for _, kind := range findings.Kinds() {
+		if kind != findings.Incomplete {
+			want = append(want, kind.Alert())
+		}
+	}
+	slices.Sort(want)
 	for file, got := range map[string][]string{"alerts.yaml": slices.Compact(alerts), "runbook.md": sections} {
 		if slices.Sort(got); !slices.Equal(got, want) {
 			t.Errorf("%s has\n%v\nthe findings are\n%v", file, got, want)

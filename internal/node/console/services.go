@@ -23,43 +23,6 @@ type serviceRow struct {
 	finding *findings.Brief // the service's most severe finding, or nil
 }
 
-// serviceKinds maps the kinds of findings whose subject is a service to their badge labels.
-var serviceKinds = map[findings.Kind]string{
-	findings.ServiceSilent:     "Failing",
-	findings.PreparesFailing:   "Prepares failing",
-	findings.CallsConflicting:  "Calls conflicting",
-	findings.RateLimited:       "Rate limited",
-	findings.ServiceRefusing:   "Rejecting calls",
-	findings.Hazard:            "Hazard",
-	findings.UndoStuck:         "Undo stuck",
-	findings.NotDelivered:      "Lagging",
-	findings.MessageFailing:    "Messages failing",
-	findings.OutboxFilling:     "Outbox filling",
-	findings.OrderKeyLagging:   "Order key lagging",
-	findings.BrokerUnconfirmed: "Broker unconfirmed",
-	findings.CleanupHeld:       "Clean-up held",
-	findings.CheckFailing:      "Checks failing",
-	findings.BranchLimit:       "At branch limit",
-	findings.AgentDown:         "Agent down",
-	findings.Orphan:            "Has orphans",
-	findings.CommitsLost:       "Commits lost",
-	findings.ServiceSplit:      "Split across servers",
-	findings.SweepFailing:      "Sweep failing",
-	findings.CleanupFailing:    "Clean-up failing",
-	findings.InstanceFailing:   "Instance failing",
-	findings.OperationsPending: "Operations pending",
-	findings.OperationDisabled: "Operation disabled",
-	findings.CheckStarved:      "Checks starved",
-	findings.LocalCommitsOff:   "Local commits off",
-	findings.OperationUnsafe:   "Operation unsafe",
-	findings.OperationExposed:  "Operation exposed",
-	findings.RowDisturbed:      "Row disturbed",
-	findings.HoldOverdue:       "Hold overdue",
-	findings.HoldRowMissing:    "Held row missing",
-	findings.KeyQueue:          "Long queue",
-	findings.NoKeys:            "Declares no keys",
-}
-
 // failureLabels replace the label of a service to which all calls fail, by the cause of the latest failure.
 var failureLabels = map[failure.Cause]string{failure.NoResponse: "Unresponsive", failure.Slow: "Slow", failure.RateLimited: "Rate limited"}
 
@@ -74,7 +37,7 @@ func (s serviceRow) findingLabel() string {
 	if label := failureLabels[s.Health.Cause]; label != "" && s.finding.Kind == findings.ServiceSilent {
 		return label
 	}
-	return serviceKinds[s.finding.Kind]
+	return s.finding.Kind.Badge()
 }
 
 // state returns the service's sort rank, lowest first, and the style and label of its badge.
@@ -111,7 +74,7 @@ func readServices(_ context.Context, v *pageRequest) (view, error) {
 	}
 	worst := map[string]*findings.Brief{}
 	for i := range s.All {
-		if f := &s.All[i]; serviceKinds[f.Kind] != "" {
+		if f := &s.All[i]; f.Kind.Badge() != "" {
 			worst[f.Subject] = cmp.Or(worst[f.Subject], f)
 		}
 	}

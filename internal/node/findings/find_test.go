@@ -651,7 +651,7 @@ func TestEveryKindOfProblemYieldsAFindingWithAdvice(t *testing.T) {
 			})
 		})
 	}
-	for kind := range Alerts {
+	for kind := range kinds {
 		if !strings.Contains(covered, " "+string(kind)+" ") {
 			t.Errorf("no case has %s", kind)
 		}

@@ -40,7 +40,7 @@ func Arrange(all []Finding) (groups []Group) {
 		order[i] = i
 	}
 	slices.SortStableFunc(order, func(i, j int) int {
-		return cmp.Or(severityRank[all[j].Severity]-severityRank[all[i].Severity], cmp.Compare(all[i].scope(), all[j].scope()))
+		return cmp.Or(severityRank[all[j].Severity]-severityRank[all[i].Severity], cmp.Compare(all[i].section(), all[j].section()))
 	})
 	similar := map[groupKey][]int{}
 	for _, i := range order {
@@ -58,30 +58,22 @@ func Arrange(all []Finding) (groups []Group) {
 	return groups
 }
 
-// scope is what a finding is about. Scopes are in the order in which they are shown.
-type scope int
+// section is a part of the findings of one severity. Sections are in the order in which they are shown.
+type section int
 
 const (
-	ofCluster       scope = iota // the cluster or one of its nodes
-	ofNodeOrService              // the kind does not say which
+	ofCluster       section = iota // the cluster or one of its nodes
+	ofNodeOrService                // the kind does not say which
 	ofService
 	ofList // the count of omitted findings, which refers to those above it
 )
 
-// serviceKinds are the kinds whose subject is a service.
-var serviceKinds = []Kind{
-	ServiceSilent, ServiceRefusing, Hazard, UndoStuck, NotDelivered, MessageFailing, OutboxFilling, BrokerUnconfirmed, CheckFailing,
-	CheckStarved, CleanupHeld, AgentDown, Orphan, CommitsLost, ServiceSplit, SweepFailing, CleanupFailing, InstanceFailing,
-	OperationsPending, OperationDisabled, OperationUnsafe, OperationExposed, RowDisturbed, HoldOverdue, HoldRowMissing, KeyQueue, NoKeys,
-	OrderKeyLagging, LocalCommitsOff, PreparesFailing, RateLimited, CallsConflicting, BranchLimit, PoolsOversized,
-}
-
-// scope uses only what the API shows of a finding, so that assent status can arrange the findings that it receives.
-func (f *Finding) scope() scope {
+// section uses only what the API shows of a finding, so that assent status can arrange the findings that it receives.
+func (f *Finding) section() section {
 	switch {
 	case f.Kind == Incomplete && f.Subject == omittedSubject:
 		return ofList
-	case slices.Contains(serviceKinds, f.Kind):
+	case kinds[f.Kind].scope == aService:
 		return ofService
 	case f.Kind == CertificateExpires && strings.Contains(f.Subject, " "): // "service bank" or "client shop", and not a node
 		return ofService
@@ -110,7 +102,7 @@ func (f *Finding) groupKey() groupKey {
 func newGroup(all []Finding, members []int) Group {
 	g := Group{Members: members, Placeholder: "NAME"}
 	first := &all[members[0]]
-	if first.scope() == ofService {
+	if first.section() == ofService {
 		g.Placeholder = "SERVICE"
 	}
 	g.NotAffected, _ = g.sharedText(all, func(f *Finding) string { return f.NotAffected })

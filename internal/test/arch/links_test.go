@@ -35,7 +35,7 @@ func TestLinksInDocsResolve(t *testing.T) {
 	// The links of findings are computed, so no source file contains them in full.
 	t.Run("findings", func(t *testing.T) {
 		links := []string{findings.Incomplete.Runbook()}
-		for kind := range findings.Alerts {
+		for _, kind := range findings.Kinds() {
 			links = append(links, kind.Runbook())
 		}
 		for _, link := range links {

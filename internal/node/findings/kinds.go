@@ -1,0 +1,370 @@
+package findings
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Kind is the machine-readable cause of a finding.
+type Kind string
+
+// The kinds of findings.
+const (
+	ServiceSilent      Kind = "service_silent"
+	ServiceRefusing    Kind = "service_refusing"
+	PreparesFailing    Kind = "prepares_failing"
+	CallsConflicting   Kind = "calls_conflicting"
+	RateLimited        Kind = "rate_limited"
+	ValidationsSkipped Kind = "validations_skipped"
+	Hazard             Kind = "hazard"
+	UndoStuck          Kind = "undo_stuck"
+	NotDelivered       Kind = "not_delivered"
+	MessageFailing     Kind = "message_failing"
+	OutboxFilling      Kind = "outbox_filling"
+	OrderKeyLagging    Kind = "order_key_lagging"
+	BrokerUnconfirmed  Kind = "broker_unconfirmed"
+	CheckFailing       Kind = "check_failing"
+	CheckStarved       Kind = "check_starved"
+	LocalCommitsOff    Kind = "local_commits_off"
+	CleanupHeld        Kind = "cleanup_held"
+	AgentDown          Kind = "agent_down"
+	Orphan             Kind = "orphan"
+	CommitsLost        Kind = "commits_lost"
+	ServiceSplit       Kind = "service_split"
+	SweepFailing       Kind = "sweep_failing"
+	CleanupFailing     Kind = "cleanup_failing"
+	InstanceFailing    Kind = "instance_failing"
+	OperationsPending  Kind = "operations_pending"
+	OperationDisabled  Kind = "operation_disabled"
+	OperationUnsafe    Kind = "operation_unsafe"
+	OperationExposed   Kind = "operation_exposed"
+	RowDisturbed       Kind = "row_disturbed"
+	HoldOverdue        Kind = "hold_overdue"
+	HoldRowMissing     Kind = "hold_row_missing"
+	ClusterHeld        Kind = "cluster_held"
+	Restored           Kind = "restored"
+	NoLeader           Kind = "no_leader"
+	NodeDown           Kind = "node_down"
+	NodeImpaired       Kind = "node_impaired"
+	NodeCannotCall     Kind = "node_cannot_call"
+	NodeDiverged       Kind = "node_diverged"
+	ReplicasDisagree   Kind = "replicas_disagree"
+	ZoneHoldsQuorum    Kind = "zone_holds_quorum"
+	ZoneSettings       Kind = "zone_settings"
+	VoterLagging       Kind = "voter_lagging"
+	VotersMissing      Kind = "voters_missing"
+	ClockWrong         Kind = "clock_wrong"
+	LogSlow            Kind = "log_slow"
+	DiskLow            Kind = "disk_low"
+	MemoryLow          Kind = "memory_low"
+	CertificateExpires Kind = "certificate_expires"
+	FileUnusable       Kind = "file_unusable"
+	FileExposed        Kind = "file_exposed"
+	BackupOld          Kind = "backup_old"
+	HistoryFailed      Kind = "history_failed"
+	HistoryGap         Kind = "history_gap"
+	HistoryShort       Kind = "history_short"
+	KeysLost           Kind = "idempotency_lost"
+	KeysFull           Kind = "idempotency_full"
+	KeysOutgrow        Kind = "idempotency_capacity"
+	KeysSlow           Kind = "idempotency_slow"
+	Overload           Kind = "overload"
+	KeyQueue           Kind = "key_queue"
+	BranchLimit        Kind = "branch_limit"
+	PoolsOversized     Kind = "pools_oversized"
+	NoKeys             Kind = "no_keys"
+	Unprotected        Kind = "unprotected"
+
+	// Incomplete means that part of the snapshot is missing and no other finding explains why.
+	Incomplete Kind = "incomplete"
+)
+
+// scope is what the subject of a kind's findings names.
+type scope int
+
+const (
+	theCluster scope = iota // nothing: the subject is empty
+	aService                // the alert has the label service
+	aNode                   // a node as others see it; the alert has the label node
+	ownNode                 // a node that reports on itself; the alert has the labels of its scrape target, such as instance
+	anyHolder               // a node, a service or a client that holds a file or a certificate
+)
+
+// delays lists the severities that a kind can have, and how long a finding must last at each before its alert fires.
+type delays map[Severity]time.Duration
+
+// measured takes the place of a delay if the alert's rule is written by hand. Such a rule reads a measurement, such as
+// the free disk space, so it works even when no node can diagnose the cluster.
+const measured time.Duration = -1
+
+// kindRow says how the findings of one kind are shown and alerted on.
+type kindRow struct {
+	alert   string // also the kind's heading in the runbook
+	scope   scope
+	badge   string // the label in the console's list of services; set if and only if the scope is aService
+	merged  bool   // one alert stands for all subjects
+	delays  delays
+	summary string // of the generated rules; %s stands for the subject
+}
+
+var kinds = map[Kind]kindRow{
+	ServiceSilent: {
+		alert: "AssentServiceSilent", scope: aService, badge: "Failing",
+		delays:  delays{Critical: 30 * time.Second, Warning: 2 * time.Minute, Notice: 15 * time.Minute},
+		summary: "Calls to %s are failing",
+	},
+	ServiceRefusing: {
+		alert: "AssentServiceRefusing", scope: aService, badge: "Rejecting calls",
+		delays:  delays{Critical: 30 * time.Second, Warning: 2 * time.Minute, Notice: 15 * time.Minute},
+		summary: "%s rejects Assent's calls",
+	},
+	PreparesFailing: {
+		alert: "AssentPreparesFailing", scope: aService, badge: "Prepares failing", delays: delays{Warning: time.Minute},
+		summary: "%s accepts no new work",
+	},
+	CallsConflicting: {
+		alert: "AssentCallsConflicting", scope: aService, badge: "Calls conflicting", delays: delays{Warning: 2 * time.Minute},
+		summary: "Most transactions at %s end in conflicts",
+	},
+	RateLimited: {
+		alert: "AssentRateLimited", scope: aService, badge: "Rate limited",
+		delays:  delays{Warning: 5 * time.Minute, Notice: 15 * time.Minute},
+		summary: "%s responds to some of its calls with 429",
+	},
+	ValidationsSkipped: {
+		alert: "AssentValidationsSkipped", scope: aService, badge: "Validations skipped",
+		delays:  delays{Warning: 5 * time.Minute, Notice: 15 * time.Minute},
+		summary: "Messages to %s are accepted without their validation",
+	},
+	Hazard: {
+		alert: "AssentHazardOpen", scope: aService, badge: "Hazard", merged: true,
+		delays:  delays{Critical: 0, Warning: 0, Notice: 15 * time.Minute},
+		summary: "A transaction has a hazard, or was settled manually, and is not resolved yet",
+	},
+	UndoStuck: {
+		alert: "AssentUndoStuck", scope: aService, badge: "Undo stuck", delays: delays{Critical: 0},
+		summary: "%s keeps failing to undo actions",
+	},
+	NotDelivered: {
+		alert: "AssentOutcomeNotDelivered", scope: aService, badge: "Lagging", delays: delays{Critical: time.Minute},
+		summary: "%s has not acknowledged a decision",
+	},
+	MessageFailing: {
+		alert: "AssentMessageFailing", scope: aService, badge: "Messages failing",
+		delays:  delays{Warning: 5 * time.Minute, Notice: 15 * time.Minute},
+		summary: "A message to %s keeps failing",
+	},
+	OutboxFilling: {
+		alert: "AssentOutboxFilling", scope: aService, badge: "Outbox filling", delays: delays{Warning: 0},
+		summary: "The outbox of %s is at least half full",
+	},
+	OrderKeyLagging: {
+		alert: "AssentOrderKeyLagging", scope: aService, badge: "Order key lagging", delays: delays{Warning: 5 * time.Minute},
+		summary: "An order key of %s lags",
+	},
+	BrokerUnconfirmed: {
+		alert: "AssentBrokerUnconfirmed", scope: aService, badge: "Broker unconfirmed", delays: delays{Warning: 15 * time.Minute},
+		summary: "Messages to %s may go to another broker",
+	},
+	CheckFailing: {
+		alert: "AssentCheckFailing", scope: aService, badge: "Checks failing",
+		delays:  delays{Critical: time.Minute, Warning: 5 * time.Minute},
+		summary: "A check at %s keeps failing",
+	},
+	CheckStarved: {
+		alert: "AssentCheckStarved", scope: aService, badge: "Checks starved", delays: delays{Warning: 0},
+		summary: "The checks of %s wait for a connection from a pooler",
+	},
+	LocalCommitsOff: {
+		alert: "AssentLocalCommitsOff", scope: aService, badge: "Local commits off",
+		delays:  delays{Critical: time.Minute, Warning: time.Minute},
+		summary: "Local commits are off at an agent of %s",
+	},
+	CleanupHeld: {
+		alert: "AssentCleanupHeld", scope: aService, badge: "Clean-up held",
+		delays:  delays{Warning: 15 * time.Minute, Notice: time.Hour},
+		summary: "An old transaction or a pause keeps %s from deleting its records",
+	},
+	AgentDown: {
+		alert: "AssentAgentDown", scope: aService, badge: "Agent down",
+		delays:  delays{Warning: time.Minute, Notice: 15 * time.Minute},
+		summary: "An agent of %s inside a node is not running",
+	},
+	Orphan: {
+		alert: "AssentOrphanedBranch", scope: aService, badge: "Has orphans", delays: delays{Critical: time.Minute},
+		summary: "%s holds prepared branches that Assent cannot finish",
+	},
+	CommitsLost: {
+		alert: "AssentCommitsLost", scope: aService, badge: "Commits lost", delays: delays{Critical: 0},
+		summary: "The database of %s has lost commits",
+	},
+	ServiceSplit: {
+		alert: "AssentServiceSplit", scope: aService, badge: "Split across servers", delays: delays{Critical: 0},
+		summary: "The instances of %s write to different database servers",
+	},
+	SweepFailing: {
+		alert: "AssentSweepFailing", scope: aService, badge: "Sweep failing", delays: delays{Warning: 15 * time.Minute},
+		summary: "The prepared branches of %s cannot be listed",
+	},
+	CleanupFailing: {
+		alert: "AssentCleanupFailing", scope: aService, badge: "Clean-up failing", delays: delays{Warning: 15 * time.Minute},
+		summary: "%s cannot delete old records",
+	},
+	InstanceFailing: {
+		alert: "AssentInstanceFailing", scope: aService, badge: "Instance failing",
+		delays:  delays{Warning: 5 * time.Minute, Notice: 15 * time.Minute},
+		summary: "An instance of %s keeps failing",
+	},
+	OperationsPending: {
+		alert: "AssentOperationsPending", scope: aService, badge: "Operations pending",
+		delays:  delays{Warning: 15 * time.Minute, Notice: time.Hour},
+		summary: "The instances of %s do not all run its latest operations",
+	},
+	OperationDisabled: {
+		alert: "AssentOperationDisabled", scope: aService, badge: "Operation disabled", delays: delays{Warning: time.Minute},
+		summary: "%s has disabled an operation",
+	},
+	OperationUnsafe: {
+		alert: "AssentOperationUnsafe", scope: aService, badge: "Operation unsafe", delays: delays{Warning: time.Minute},
+		summary: "%s has an operation that can lose data",
+	},
+	OperationExposed: {
+		alert: "AssentOperationExposed", scope: aService, badge: "Operation exposed", delays: delays{Notice: time.Minute},
+		summary: "%s has an operation that its database does not fully protect",
+	},
+	RowDisturbed: {
+		alert: "AssentRowDisturbed", scope: aService, badge: "Row disturbed", delays: delays{Warning: time.Minute},
+		summary: "Another writer has changed an undecided row at %s",
+	},
+	HoldOverdue: {
+		alert: "AssentHoldOverdue", scope: aService, badge: "Hold overdue", delays: delays{Warning: time.Minute},
+		summary: "%s has expired holds that have not been returned",
+	},
+	HoldRowMissing: {
+		alert: "AssentHoldRowMissing", scope: aService, badge: "Held row missing", delays: delays{Notice: time.Minute},
+		summary: "%s has expired holds whose rows are missing",
+	},
+	ClusterHeld: {
+		alert: "AssentClusterHeld", scope: theCluster, delays: delays{Critical: 0},
+		summary: "The restored cluster is paused and accepts no transactions",
+	},
+	Restored: {
+		alert: "AssentRestoredUnresolved", scope: theCluster, delays: delays{Critical: 0},
+		summary: "The old cluster may have ended restored transactions differently",
+	},
+	NoLeader: {alert: "AssentShardWithoutLeader", scope: theCluster, delays: delays{Critical: measured}},
+	NodeDown: {
+		alert: "AssentNodeDown", scope: aNode, delays: delays{Warning: measured, Notice: 15 * time.Minute},
+		summary: "Node %s has no vote yet, and is not responding",
+	},
+	NodeImpaired: {
+		alert: "AssentNodeImpaired", scope: ownNode, delays: delays{Critical: time.Minute, Warning: time.Minute},
+		summary: "%s is cut off from services or from other nodes",
+	},
+	NodeCannotCall: {
+		alert: "AssentNodeCannotCall", scope: aNode, delays: delays{Warning: time.Minute, Notice: 15 * time.Minute},
+		summary: "Node %s could not call some services as a leader",
+	},
+	NodeDiverged: {
+		alert: "AssentReplicaDiverged", scope: aNode, delays: delays{Critical: 0},
+		summary: "The state of node %s has diverged",
+	},
+	ReplicasDisagree: {
+		alert: "AssentReplicasDisagree", scope: aNode, merged: true, delays: delays{Critical: 0},
+		summary: "The voters of a shard have different states, and no majority agrees",
+	},
+	ZoneHoldsQuorum: {
+		alert: "AssentZoneHoldsQuorum", scope: theCluster, delays: delays{Warning: 15 * time.Minute, Notice: time.Hour},
+		summary: "The loss of one zone would stop a shard",
+	},
+	ZoneSettings: {
+		alert: "AssentZoneSettings", scope: theCluster, delays: delays{Warning: 30 * time.Minute},
+		summary: "The nodes' --zone or --leader-zones do not match",
+	},
+	VoterLagging: {
+		alert: "AssentVoterLagging", scope: aNode, delays: delays{Warning: 5 * time.Minute},
+		summary: "Node %s is far behind its leader",
+	},
+	VotersMissing: {
+		alert: "AssentVotersMissing", scope: theCluster, delays: delays{Warning: 30 * time.Minute, Notice: time.Hour},
+		summary: "A shard has too few voters",
+	},
+	ClockWrong:         {alert: "AssentClockWrong", scope: aNode, delays: delays{Warning: measured}},
+	LogSlow:            {alert: "AssentLogSlow", scope: ownNode, delays: delays{Warning: measured}},
+	DiskLow:            {alert: "AssentDiskLow", scope: ownNode, delays: delays{Critical: measured, Warning: measured}},
+	MemoryLow:          {alert: "AssentMemoryLow", scope: ownNode, delays: delays{Critical: measured, Warning: measured}},
+	CertificateExpires: {alert: "AssentCertificateExpires", scope: anyHolder, delays: delays{Critical: measured, Warning: measured}},
+	FileUnusable:       {alert: "AssentFileUnusable", scope: anyHolder, delays: delays{Critical: measured, Warning: measured}},
+	FileExposed:        {alert: "AssentFileExposed", scope: ownNode, delays: delays{Warning: measured}},
+	BackupOld:          {alert: "AssentBackupOld", scope: theCluster, delays: delays{Warning: measured, Notice: measured}},
+	HistoryFailed: {
+		alert: "AssentHistoryFailed", scope: ownNode, delays: delays{Warning: time.Minute},
+		summary: "%s cannot write its history, or found it damaged",
+	},
+	HistoryGap: {
+		alert: "AssentHistoryGap", scope: ownNode, delays: delays{Warning: 5 * time.Minute, Notice: 15 * time.Minute},
+		summary: "The history of %s lacks transactions",
+	},
+	HistoryShort: {
+		alert: "AssentHistoryShort", scope: ownNode, delays: delays{Notice: 15 * time.Minute},
+		summary: "The history of %s goes back less than a day",
+	},
+	KeysLost: {
+		alert: "AssentIdempotencyLost", scope: theCluster, delays: delays{Critical: 2 * time.Minute, Notice: 15 * time.Minute},
+		summary: "Unknown idempotency keys are rejected, because keys were lost",
+	},
+	KeysFull: {
+		alert: "AssentIdempotencyFull", scope: ownNode, delays: delays{Critical: 2 * time.Minute},
+		summary: "%s has no room for its idempotency keys",
+	},
+	KeysOutgrow: {
+		alert: "AssentIdempotencyCapacity", scope: ownNode, delays: delays{Warning: 15 * time.Minute},
+		summary: "%s gets more idempotency keys than half of its capacity",
+	},
+	KeysSlow: {
+		alert: "AssentIdempotencySlow", scope: ownNode, delays: delays{Warning: 15 * time.Minute},
+		summary: "%s has too little memory for its idempotency keys",
+	},
+	Overload: {
+		alert: "AssentOverloaded", scope: theCluster, delays: delays{Warning: measured, Notice: 15 * time.Minute},
+		summary: "Calls queue inside a service",
+	},
+	KeyQueue: {
+		alert: "AssentKeyQueueLong", scope: aService, badge: "Long queue", merged: true, delays: delays{Warning: 5 * time.Minute},
+		summary: "Transactions are queuing for a key",
+	},
+	BranchLimit: {
+		alert: "AssentBranchLimit", scope: aService, badge: "At branch limit", delays: delays{Warning: 15 * time.Second},
+		summary: "%s is at its limit of open branches, and transactions stall",
+	},
+	PoolsOversized: {
+		alert: "AssentPoolsOversized", scope: aService, badge: "Pools oversized", delays: delays{Notice: 10 * time.Minute},
+		summary: "The agents at the database server of %s may open more connections than it accepts",
+	},
+	NoKeys: {
+		alert: "AssentServiceDeclaresNoKeys", scope: aService, badge: "Declares no keys",
+		delays:  delays{Warning: 5 * time.Minute, Notice: 15 * time.Minute},
+		summary: "%s is used without keys, so its transactions run one at a time",
+	},
+	Unprotected: {alert: "AssentUnprotected", scope: theCluster, delays: delays{Warning: measured}},
+	Incomplete:  {scope: theCluster},
+}
+
+// Kinds returns all kinds, sorted by name.
+func Kinds() []Kind { return slices.Sorted(maps.Keys(kinds)) }
+
+// Alert returns the name of the kind's alert.
+func (k Kind) Alert() string { return kinds[k].alert }
+
+// Badge returns a short label for a service that has a finding of this kind. It is empty unless the kind is about services.
+func (k Kind) Badge() string { return kinds[k].badge }
+
+// Runbook returns the URL of the documentation for this kind.
+func (k Kind) Runbook() string {
+	if k == Incomplete {
+		return docs + "reference/runbook.md#incomplete-findings"
+	}
+	return docs + "reference/runbook.md#" + strings.ToLower(k.Alert())
+}
