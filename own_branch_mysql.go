@@ -11,6 +11,8 @@ import (
 	"regexp"
 	"strings"
 	"time"
+
+	"github.com/assent-tx/assent/internal/sdk/routine"
 )
 
 // xaScript is the reply of assent_v1_begin_own; see sdk/sql/README.md.
@@ -38,6 +40,9 @@ type xaBranch struct {
 	joins    bool // see OwnDatabase.MultiStatements
 	level    sql.IsolationLevel
 	prepared bool
+
+	mayHideErrors  bool  // the account can see a routine whose handler could hide that XA has rejected a statement
+	rejectedBefore int64 // the session's count of such statements before the work
 }
 
 const multiStatementsHint = "OwnDatabase.MultiStatements needs multiStatements=true in the DSN"
@@ -53,6 +58,12 @@ func (b *xaBranch) requests(statements []string) []string {
 func (b *xaBranch) enter(ctx context.Context, d OwnDatabase, ticket string) (_ *sql.Tx, err error) {
 	// Only BeginTx creates a *sql.Tx. The script replaces its transaction with an XA transaction.
 	if b.local, err = b.conn.BeginTx(ctx, nil); err != nil {
+		return nil, err
+	}
+	b.mayHideErrors, err = routine.SearchOf(b.pool).Found(func(query string, n *int) error {
+		return b.local.QueryRowContext(ctx, query).Scan(n)
+	})
+	if err != nil {
 		return nil, err
 	}
 	b.level = d.Isolation
@@ -71,6 +82,9 @@ func (b *xaBranch) enter(ctx context.Context, d OwnDatabase, ticket string) (_ *
 	if b.joins && sqlState(err) == "42000" { // the state of a syntax error
 		err = fmt.Errorf("%w; %s", err, multiStatementsHint)
 	}
+	if err == nil && b.mayHideErrors {
+		b.rejectedBefore, err = routine.RejectedInXA.Count(ctx, b.local)
+	}
 	return b.local, err
 }
 
@@ -79,10 +93,13 @@ func (b *xaBranch) hasSnapshot() bool { return b.level == sql.LevelRepeatableRea
 func (b *xaBranch) prepare(ctx context.Context, steps int) error {
 	err := b.checkSteps(ctx, steps)
 	if err == nil {
+		err = b.checkRejected(ctx)
+	}
+	if err == nil {
 		_, err = b.local.ExecContext(ctx, b.script.Prepare[0]) // XA END
 	}
 	switch {
-	case errors.Is(err, ErrStepRolledBack):
+	case errors.Is(err, ErrStepRolledBack), errors.Is(err, routine.ErrRejectedInXA):
 		return err
 	case errors.Is(err, sql.ErrTxDone) && ctx.Err() == nil:
 		return errEndedByFunction
@@ -96,6 +113,18 @@ func (b *xaBranch) prepare(ctx context.Context, steps int) error {
 	}
 	b.prepared = true
 	return nil
+}
+
+// checkRejected returns an error if the work may have gone on without a write that a plain transaction would have made.
+func (b *xaBranch) checkRejected(ctx context.Context) error {
+	if !b.mayHideErrors {
+		return nil
+	}
+	rejected, err := routine.RejectedInXA.Count(ctx, b.local)
+	if err == nil && rejected != b.rejectedBefore {
+		return routine.ErrRejectedInXA
+	}
+	return err
 }
 
 // end closes the connection unless its session is known to be clean. The server then discards what is not prepared.

@@ -73,7 +73,12 @@ func testMySQLRoutineSearch(t *testing.T, s *mysqltest.Server) {
 
 // The procedure is in another schema than the participant's tables.
 func testMySQLSwallowedXAError(t *testing.T, s *mysqltest.Server) {
-	for statement, balance := range map[string]int{"START TRANSACTION": 100, "COMMIT": 100, "ROLLBACK": 100, "DO 0": 70} {
+	const temporary = "CREATE TEMPORARY TABLE t (n int)"
+	balances := map[string]int{"START TRANSACTION": 100, "COMMIT": 100, "ROLLBACK": 100, "TRUNCATE account": 100, temporary: 100, "DO 0": 70}
+	if s.MariaDB {
+		balances[temporary] = 70
+	}
+	for statement, balance := range balances {
 		t.Run(statement, func(t *testing.T) {
 			t.Parallel()
 			billing := routineDatabase(t, s, fmt.Sprintf(`CREATE PROCEDURE p() BEGIN %s UPDATE account SET n = 70; %s; END`, swallowErrors, statement))

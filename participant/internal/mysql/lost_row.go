@@ -3,10 +3,10 @@ package mysql
 import (
 	"context"
 	"database/sql"
-	"fmt"
 	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/outcome"
+	"github.com/assent-tx/assent/internal/sdk/routine"
 	"github.com/assent-tx/assent/participant/internal/backend"
 	"github.com/assent-tx/assent/participant/internal/store"
 )
@@ -19,9 +19,6 @@ import (
 // The row is unlocked in between, and only the session knows the count. So a lost connection still lets such work run again.
 
 var _ backend.CommitWatcher = driver{}
-
-// commitCounters count the statements that commit. Com_begin counts START TRANSACTION, which commits implicitly.
-const commitCounters = `'Com_begin', 'Com_commit'`
 
 // commitWatch is the state of backend.CommitWatcher in a Tx.
 type commitWatch struct {
@@ -45,7 +42,7 @@ func (d driver) WatchCommits(ctx context.Context, tx *sql.Tx, rewrite func(conte
 	if err != nil {
 		return err
 	}
-	before, err := countStatements(ctx, tx, commitCounters)
+	before, err := routine.Commits.Count(ctx, tx)
 	if err == nil {
 		t.watch = &commitWatch{before, rewrite}
 	}
@@ -83,7 +80,7 @@ func (t *Tx) restoreRow(ctx context.Context) {
 	t.watch = nil
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), t.server.callTimeout)
 	defer cancel()
-	after, err := countStatements(ctx, t.SQL, commitCounters)
+	after, err := routine.Commits.Count(ctx, t.SQL)
 	if err != nil || after == watch.before { // most work that loses its connection has committed nothing
 		return
 	}
@@ -96,15 +93,4 @@ func (t *Tx) restoreRow(ctx context.Context) {
 	if err != nil {
 		t.server.Log.Error("cannot record that work has committed the local transaction itself, so it may run again", "error", err)
 	}
-}
-
-// countStatements adds up the session's counters with the given names. They include the statements that have failed, and those
-// inside routines.
-func countStatements(ctx context.Context, tx *sql.Tx, names string) (total int64, err error) {
-	var n int64
-	query := `SHOW SESSION STATUS WHERE Variable_name IN (` + names + `)`
-	if err := store.ForEachRow(ctx, tx, query, nil, []any{new(string), &n}, func() { total += n }); err != nil {
-		return 0, fmt.Errorf("count the session's transaction statements: %w", err)
-	}
-	return total, nil
 }

@@ -4,11 +4,9 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
-	"errors"
 	"fmt"
-	"sync/atomic"
-	"time"
 
+	"github.com/assent-tx/assent/internal/sdk/routine"
 	"github.com/assent-tx/assent/participant/internal/backend"
 )
 
@@ -17,43 +15,23 @@ import (
 //
 //   - The work runs with its session's own lock timeouts, and the call's deadline ends a wait by killing the session. KILL
 //     QUERY would not do, because MariaDB's handlers catch that too.
-//   - An XA transaction is refused if its work has tried to begin or end a transaction, which the server rejects.
+//   - An XA transaction is refused if its work has tried a statement that the server rejects there, such as COMMIT.
 //   - Any other transaction is watched for commits; see lost_row.go.
 //
 // An agent needs none of that, because it rejects CALL and ends lock waits itself.
 
 var _ backend.WorkShielder = driver{}
 
-// mayCatch is a pattern for the text of a function or trigger that may catch an error.
-const mayCatch = `'(^|[^[:alnum:]_])(handler|do)[^[:alnum:]_]'`
-
-// countRoutines counts every procedure, because any may have transaction statements. An account may be unable to read a text.
-// The server lists only the routines on which the account has a privilege.
-const countRoutines = `SELECT count(*) FROM information_schema.routines
-	WHERE routine_schema NOT IN ('mysql', 'sys') AND LEFT(routine_name, 8) <> 'assent_v'
-	AND (routine_type <> 'FUNCTION' OR COALESCE(LOWER(routine_definition) REGEXP ` + mayCatch + `, TRUE))`
-
-// A search is valid for one of these times. It is slow among many routines, and to overlook that one has been dropped is safe.
-const (
-	noRoutinesLifetime = time.Second
-	routinesLifetime   = time.Minute
-)
-
 // routineCache remembers whether the account can see a routine that may catch an error.
 type routineCache struct {
 	inTrigger bool // at startup; listing the triggers opens every table on MariaDB, which may wait for a lock
-	latest    atomic.Pointer[routineSearch]
-}
-
-type routineSearch struct {
-	found   bool
-	expires time.Time
+	search    routine.Search
 }
 
 // searchTriggers assumes a handler if it cannot read the triggers.
 func (m *Server) searchTriggers(ctx context.Context) {
 	err := m.db.QueryRowContext(ctx, `/*M! SET STATEMENT lock_wait_timeout = 0 FOR */ SELECT count(*) > 0 FROM information_schema.triggers
-		WHERE event_object_schema = DATABASE() AND LOWER(action_statement) REGEXP `+mayCatch).Scan(&m.routines.inTrigger)
+		WHERE event_object_schema = DATABASE() AND LOWER(action_statement) REGEXP `+routine.MayCatch).Scan(&m.routines.inTrigger)
 	m.routines.inTrigger = m.routines.inTrigger || err != nil
 }
 
@@ -61,29 +39,12 @@ func (m *Server) mayCatchErrors(ctx context.Context) (bool, error) {
 	if m.routines.inTrigger {
 		return true, nil
 	}
-	if s := m.routines.latest.Load(); s != nil && time.Now().Before(s.expires) {
-		return s.found, nil
-	}
-	var n int
-	if err := m.ReadLatest(ctx, &n, countRoutines); err != nil {
-		return false, fmt.Errorf("look for stored procedures: %w", err)
-	}
-	lifetime := noRoutinesLifetime
-	if n > 0 {
-		lifetime = routinesLifetime
-	}
-	m.routines.latest.Store(&routineSearch{found: n > 0, expires: time.Now().Add(lifetime)})
-	return n > 0, nil
+	return m.routines.search.Found(func(query string, n *int) error { return m.ReadLatest(ctx, n, query) })
 }
 
 // liftLockTimeouts undoes a part of sessionSettings. The call's own statements have already locked its row.
 const liftLockTimeouts = `SET @@session.innodb_lock_wait_timeout = @assent_innodb_lock_wait_timeout,
 	@@session.lock_wait_timeout = @assent_lock_wait_timeout`
-
-const transactionCounters = commitCounters + `, 'Com_rollback'`
-
-var errTransactionStatement = errors.New("the work has run START TRANSACTION, COMMIT or ROLLBACK, which an XA transaction rejects: " +
-	"remove them from the procedure, or call it in an action")
 
 // ShieldWork implements backend.WorkShielder.
 func (d driver) ShieldWork(ctx context.Context, tx *sql.Tx, work func() error) error {
@@ -102,19 +63,19 @@ func (d driver) ShieldWork(ctx context.Context, tx *sql.Tx, work func() error) e
 	if d.B.Dialect.MayEndTxEarly { // tx is not an XA transaction
 		return work()
 	}
-	before, err := countStatements(ctx, tx, transactionCounters)
+	before, err := routine.RejectedInXA.Count(ctx, tx)
 	if err != nil {
 		return err
 	}
 	failure := work() // it may also be a vote
-	after, err := countStatements(ctx, tx, transactionCounters)
+	after, err := routine.RejectedInXA.Count(ctx, tx)
 	switch {
 	case FieldsOf(failure).Number != 0: // the server's own error says more
 		return failure
 	case err != nil:
 		return cmp.Or(failure, err)
 	case after != before:
-		return errTransactionStatement
+		return routine.ErrRejectedInXA
 	}
 	return failure
 }

@@ -58,7 +58,7 @@ func testMySQLOwnBranches(t *testing.T, joins bool) {
 		"rollback of an open branch": s.rollbackWhileOpen, "hung client": s.hungClient, "lost response to XA PREPARE": s.lostXAPrepare,
 		"canceled statement": s.canceledStatement, "abort with a full pool": s.abortWithFullPool, "round trips": s.roundTrips,
 		"late locks": s.lateLocks,
-		"savepoints": s.savepoints, "missing procedure": s.missingProcedure,
+		"savepoints": s.savepoints, "missing procedure": s.missingProcedure, "swallowed rejections": s.swallowedRejections,
 	} {
 		t.Run(name, test)
 	}
@@ -246,7 +246,9 @@ func (s *mysqlSystem) roundTrips(t *testing.T) {
 	requests := 0
 	shop := s.open(t, func(conn net.Conn) net.Conn {
 		return hookedConn{conn, "", func(request []byte) (int, error) {
-			requests++
+			if !bytes.Contains(request, []byte("information_schema.routines")) { // that search runs at most once a second
+				requests++
+			}
 			return conn.Write(request)
 		}}
 	})
