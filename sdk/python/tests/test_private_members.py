@@ -8,6 +8,7 @@ import ast
 from pathlib import Path
 
 import asyncpg
+import psycopg
 import pymysql
 import pytest
 from sqlalchemy import create_engine
@@ -91,7 +92,8 @@ PYMYSQL = [
     (mysql, "_sock", "ends the session of a block that has taken too long"),
 ]
 ASYNCPG = [(lambda: asyncpg.Connection, "_cancel", "cancels a statement, but not its task")]
-MEMBERS = SQLALCHEMY + DJANGO + PYMYSQL + ASYNCPG
+PSYCOPG = [(lambda: psycopg.Connection, "_start_query", "notices the statements of a cursor that it has not created")]
+MEMBERS = SQLALCHEMY + DJANGO + PSYCOPG + PYMYSQL + ASYNCPG
 
 
 @pytest.mark.usefixtures("django_database")

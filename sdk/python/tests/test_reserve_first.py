@@ -15,7 +15,7 @@ from typing import Any, TypeAlias
 
 import pytest
 from local_commits import BOTH, LONG, NOTHING, Note, Stored, django_execute, django_insert, guide_example, pay
-from psycopg import sql
+from psycopg import ClientCursor, sql
 from sqlalchemy import Engine, create_engine, event, select, text
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
@@ -692,6 +692,76 @@ def test_django_keeps_a_connection_if_a_function_changes_settings(
         reset_django_pool()
 
 
+SET_TENANT = "SELECT set_config('app.tenant', 'a', false)"
+
+
+def copy_out(cursor: Any, statement: str) -> None:
+    with cursor.copy(f"COPY ({statement}) TO STDOUT") as rows:
+        list(rows)
+
+
+def fetch_named(cursor: Any, statement: str) -> None:
+    with cursor:
+        cursor.execute(statement)
+        cursor.fetchall()
+
+
+# Each sends a statement on Django's connection. The SDK can read only those of the first group.
+READ: dict[str, Callable[[Any, str], object]] = {
+    "driver": lambda db, statement: db.connection.execute(statement),
+    "driver's cursor": lambda db, statement: db.connection.cursor().execute(query=statement),
+    "unwrapped cursor": lambda db, statement: db.cursor().cursor.execute(statement),
+    "executemany": lambda db, statement: db.connection.cursor().executemany(statement, [(), ()]),
+    "stream": lambda db, statement: list(db.connection.cursor().stream(statement)),
+    "copy": lambda db, statement: copy_out(db.cursor(), statement),
+    "iterator": lambda db, statement: fetch_named(db.chunked_cursor(), statement),
+}
+UNREAD: dict[str, Callable[[Any, str], object]] = {
+    "constructed cursor": lambda db, statement: ClientCursor(db.connection).execute(statement),
+    "driver's named cursor": lambda db, statement: fetch_named(db.connection.cursor("rows"), statement),
+}
+
+
+@pytest.mark.parametrize("way", READ | UNREAD)
+def test_django_keeps_the_tenant_whichever_cursor_sets_it(way: str, with_django: Shop, stored: Stored) -> None:
+    from django.db import connections
+
+    def place(statement: str) -> None:
+        def work(execute: Execute, _: Transaction) -> None:
+            (READ | UNREAD)[way](connections["pooled"], statement)
+            execute("INSERT INTO note VALUES (gen_random_uuid())")
+
+        with_django.place(work)
+
+    try:
+        place("SELECT 1")
+        assert with_django.in_use() == (way in UNREAD)
+        connections["pooled"].close()
+        place(SET_TENANT)
+        assert with_django.in_use() == 1
+        assert django_execute("SHOW app.tenant", using="pooled") == ["a"]
+    finally:
+        reset_django_pool()
+
+
+@pytest.mark.parametrize("reconnects", [False, True])
+def test_django_keeps_the_tenant_that_a_hook_sets_on_the_driver(
+    reconnects: bool, with_django: Shop, stored: Stored
+) -> None:
+    from django.db import connections
+    from django.db.transaction import on_commit
+
+    def hook() -> None:
+        if reconnects:
+            connections["pooled"].close()
+            connections["pooled"].ensure_connection()
+        connections["pooled"].connection.execute(SET_TENANT)
+
+    with_django.place(lambda execute, transaction: (order(execute, transaction), on_commit(hook, "pooled")))
+    assert (with_django.in_use(), stored()) == (1, BOTH)
+    reset_django_pool()
+
+
 @pytest.mark.parametrize(("in_hook", "in_use"), [("SELECT 1", 0), ("SET app.tenant = 'b'", 1)])
 def test_django_hooks_run_on_the_connection_of_the_block(
     in_hook: str, in_use: int, with_django: Shop, stored: Stored
@@ -700,7 +770,7 @@ def test_django_hooks_run_on_the_connection_of_the_block(
     from django.db.transaction import on_commit
 
     def work(execute: Any, transaction: Transaction) -> None:
-        connections["pooled"].connection.execute("SET app.tenant = a")  # the SDK cannot see this
+        connections["pooled"].connection.pgconn.exec_(b"SET app.tenant = a")  # the SDK cannot see this
         order(execute, transaction)
         on_commit(lambda: seen.extend(execute("SELECT current_setting('app.tenant', true)")), "pooled")
         on_commit(lambda: execute(in_hook), "pooled")
