@@ -26,6 +26,7 @@ from assent_tx import (
     Rejected,
     UsageError,
     new_id,
+    shared,
 )
 from assent_tx._admission import Admission
 from assent_tx.sqlalchemy import AsyncSQLAlchemy, SQLAlchemy
@@ -221,6 +222,26 @@ def test_misuse_names_its_cause(client, endpoints, engine):
     ]:
         with pytest.raises(error, match=cause):
             misuse()
+
+
+@pytest.mark.usefixtures("till")
+def test_one_step_locks_keys_at_several_services(endpoints, monkeypatch):
+    def work(tx):
+        tx.lock({})
+        with pytest.raises(UsageError, match="one mapping"):
+            tx.lock({"till": "a"}, "b")
+        tx.lock({"shop-db": shared("notes"), "till": ["a", shared("b")]})
+
+    def record(request):
+        if request.url.path.endswith("/locks"):
+            steps.append([tuple(lock.values()) for lock in json.loads(request.content)["locks"]])
+        return send(request)
+
+    with Client(endpoints) as client:
+        steps, send = [], client._io.send
+        monkeypatch.setattr(client._io, "send", record)
+        client.run(work)
+    assert steps == [[("shop-db", "notes", "shared"), ("till", "a", "exclusive"), ("till", "b", "shared")]]
 
 
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")

@@ -53,6 +53,16 @@ def test_a_key_that_no_earlier_lock_covers_fails_even_if_the_error_is_caught(
         client.run(work, locks=early)
 
 
+@pytest.mark.parametrize(("own_keys", "is_late"), [(["a/1", "b"], True), ("a/1", False)])
+@pytest.mark.usefixtures("till")
+def test_a_step_at_several_services_is_checked_for_every_key(
+    endpoints: list[str], engine: Engine, own_keys: Any, is_late: bool
+) -> None:
+    own = SQLAlchemy(engine, service="shop-db", isolation_level="SERIALIZABLE")
+    with Client(endpoints, own=own) as client, refused_if(is_late):
+        client.run(lambda tx: tx.lock({"till": shared("b"), "shop-db": own_keys}), locks="a")
+
+
 def test_a_join_fails_at_the_default_level_of_its_server(endpoints: list[str], database: str) -> None:
     engine = create_engine(database, connect_args={"options": "-c default_transaction_isolation=serializable"})
     with Client(endpoints) as caller, Client(endpoints, own=SQLAlchemy(engine, service="shop-db")) as called:

@@ -3,7 +3,7 @@
 import itertools
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from datetime import datetime
@@ -24,8 +24,8 @@ from ._model import (
     branches,
     is_decided,
     is_hazard,
-    lock_list,
     present,
+    wire_locks,
     wire_operation,
 )
 from ._nodes import Nodes, Scope, Unanswered
@@ -387,8 +387,11 @@ class _Handle(Generic[DB]):
     def _do(self, pick: Callable[[list[Any]], T], *operations: Operation) -> Coro[T]:
         return self._attempt.step("operations", "operations", [wire_operation(op) for op in operations], pick)
 
-    def _lock(self, service: str, locks: Iterable[str | Lock]) -> Coro[None]:
-        items = [{"service": service, "key": lock.key, "mode": lock.mode} for lock in lock_list(locks)]
+    def _lock(self, service: str | Mapping[str, Locks], locks: tuple[str | Lock, ...]) -> Coro[None]:
+        if locks and not isinstance(service, str):
+            raise UsageError("lock takes either a service and its keys, or one mapping from services to their keys")
+        by_service: Mapping[str, Locks] = {service: locks} if isinstance(service, str) else service
+        items = [{"service": name} | lock for name, keys in by_service.items() for lock in wire_locks(keys) or ()]
         self._attempt.check_locks(items)
         return self._attempt.step("locks", "locks", items, _nothing)
 
@@ -434,8 +437,10 @@ class Tx(_Handle[DB]):
         op = Operation(service, payload, action=action, when="after_commit", order=order, delay=delay)
         block(self._do(_nothing, op))
 
-    def lock(self, service: str, *locks: str | Lock) -> None:
+    def lock(self, service: str | Mapping[str, Locks], *locks: str | Lock) -> None:
         """Lock keys without running an operation.
+
+        A mapping locks keys at several services in one step: `tx.lock({"db-1": shared("accounts"), "db-2": ["a"]})`.
 
         Above READ COMMITTED, `db` has taken its snapshot by now. A new key of its service would not protect its reads,
         so the transaction fails with `UsageError`. Name that key in the transaction's `locks`.
@@ -472,7 +477,7 @@ class AsyncTx(_Handle[DB]):
         op = Operation(service, payload, action=action, when="after_commit", order=order, delay=delay)
         return self._do(_nothing, op)
 
-    def lock(self, service: str, *locks: str | Lock) -> Coro[None]:
+    def lock(self, service: str | Mapping[str, Locks], *locks: str | Lock) -> Coro[None]:
         """See `Tx.lock`."""
         return self._lock(service, locks)
 

@@ -64,6 +64,11 @@ class Request:
                 return tx.after_commit(op["service"], op["action"], op["payload"], order=op.get("order"))
             case {"lock": [lock]}:
                 return tx.lock(lock["service"], Lock(lock["key"], lock["mode"]))
+            case {"lock": several}:
+                by_service = {}
+                for lock in several:
+                    by_service.setdefault(lock["service"], []).append(Lock(lock["key"], lock["mode"]))
+                return tx.lock(by_service)
             case {"own": {"op": "sql", "sql": statement}}:
                 return effects.execute(tx.db, statement)
             case {"wait": True}:
