@@ -112,9 +112,9 @@ test-packaging: ## the part of test-deploy that needs no conda
 performance: ## the results of docs/reference/performance.md; ARGS names benchmarks, or is -resume, -update, -render or -trial
 	$(GO) run ./scripts/performance $(ARGS)
 
-bench: ## the benchmarks that match BENCH, then the coordinator as a whole
+bench: build ## the benchmarks that match BENCH, then the coordinator as a whole
 	$(GO) test $(DEEP) -run '^$$' -bench '$(BENCH)' -benchmem -benchtime 300ms $$($(GO) list $(DEEP) ./... | grep -v '$(SDKS:.%=%)$$')
-	$(GO) run ./cmd/assent bench --suite
+	$(GO) run ./scripts/performance experiment suite
 
 bench-sdks: ## each SDK, or one SDK, beside hand-written HTTP calls; MEMORY=100000 measures its heap
 	$(SDKTEST) -timeout 0 -v -run '^$$' -bench 'SDK/$(SDK)' -benchtime 1x -sdk.memory $(MEMORY)

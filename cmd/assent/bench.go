@@ -9,13 +9,13 @@ import (
 	"os"
 	"os/signal"
 	"runtime"
-	"strings"
 	"syscall"
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
 	"github.com/assent-tx/assent/internal/agent/postgres"
 	"github.com/assent-tx/assent/internal/bench"
+	"github.com/assent-tx/assent/internal/heapfloor"
 	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
@@ -31,19 +31,10 @@ type benchCmd struct {
 	Rounds       int           `default:"5" help:"Number of rounds, alternating between transactions and the floor; medians are reported."`
 	Duration     time.Duration `default:"20s" help:"Total time for the transactions of all rounds; the floor takes about as long again."`
 	Warmup       time.Duration `default:"2s" help:"Warm-up time before the first round; not measured."`
-	Suite        bool          `help:"Run the standard set of benchmarks and compare the results with their targets, in about three minutes. Ignores the settings above."`
 	Nodes        int           `default:"1" help:"Number of coordinator nodes; clients call the leader of each transaction's home shard."`
 	Shards       int           `default:"1" help:"Number of shards."`
 	Scaling      bool          `help:"Measure how the cost of a transaction grows with nodes, shards, services and open transactions, in about ten minutes. Ignores the settings above."`
 	Contention   bool          `help:"Measure conflicting transactions (hot keys, long readers, lock upgrades) in about two and a half minutes. Of the settings above, --concurrency, --shards, --nodes and --duration (per workload) apply."`
-	ByHand       string        `placeholder:"DSN" help:"Compare with a hand-written loop, in alternating rounds. The loop makes the same calls and keeps its log in this PostgreSQL database, with three synced commits per transaction. Assent is measured responding both at the decision and on completion. Of the settings above, --concurrency, --branches, --keys, --payload, --nodes, --shards, --rounds, --duration (per variant) and --warmup apply. Recreates the schema assent_bench in the database."`
-	TLS          bool          `name:"tls" help:"Measure the cost of TLS on every connection, alternating between coordinators with and without it."`
-	Token        bool          `help:"Measure the cost of token authentication and signed calls in the same way; with --tls, all three, with and without TLS to participants."`
-	Batching     bool          `help:"Compare batched submissions and calls with unbatched ones, at 1 and at 256 Go clients, with HTTP participants or PostgreSQL. Takes four times --duration, plus the warm-up of each round."`
-	Viewers      int           `placeholder:"N" help:"Measure the cost of N users keeping the console open. Takes four times --duration."`
-	History      bool          `help:"Measure the cost of the history: throughput and memory with the default and with the shortest one, in alternating rounds, and label lookups in a large and a small archive. Takes about three minutes."`
-	Idempotency  bool          `help:"Measure the cost of idempotency keys: throughput with a new key for each transaction and without keys, in alternating rounds, at one node that archives as fast as it commits. Takes about three minutes."`
-	Records      int           `default:"5000000" help:"With --history or --idempotency: number of records in the large archive, at about 250 bytes each; the small one has a hundredth."`
 	Tables       string        `placeholder:"TEXT" help:"With --scaling, run only the tables whose name contains this text (scale-out, shards, services, open, 3 nodes); with --contention, only the matching workloads (zipf, hot, reader, once, steps)."`
 	NodeCPU      float64       `placeholder:"CORES" help:"With --scaling or --rate: limit each node to this many cores, such as 0.2; --scaling then doubles the length of its rounds. Needs permission to create Linux cgroups below this process's own (v1) or beside it (v2)."`
 	Participants string        `enum:"http,postgres,postgres-agents,mysql,redis,kafka,nats,rabbitmq" default:"http" help:"Kind of participants: http (services that respond immediately); postgres (databases with agents in the coordinator's process); postgres-agents, mysql or redis (one process per agent); or kafka, nats or rabbitmq (one broker and its agent)."`
@@ -125,7 +116,7 @@ func (c *benchCmd) Run() error {
 	defer stop()
 	// Without a heap floor, frequent collections of a tiny heap slow the first round of the baseline, which
 	// inflates the reported ratio.
-	go keepHeapFloor(ctx)
+	go heapfloor.Keep(ctx, heapfloor.Node)
 	self, err := os.Executable()
 	if err != nil {
 		return err
@@ -135,14 +126,14 @@ func (c *benchCmd) Run() error {
 		return &exitError{exitUsage, err}
 	}
 	for _, check := range []func() error{
-		c.checkArrivals, c.checkNodeCPU, c.checkBatching, c.checkProtection, c.checkQueue, c.checkPayments, c.checkInside,
+		c.checkArrivals, c.checkNodeCPU, c.checkCredentials, c.checkQueue, c.checkPayments, c.checkInside,
 	} {
 		if err := check(); err != nil {
 			return &exitError{exitUsage, err}
 		}
 	}
 	cfg := c.config(self)
-	if cfg.Agent == "postgres" && !c.Suite && !c.Scaling { // the benchmark parses the DSNs of other servers
+	if cfg.Agent == "postgres" && !c.Scaling { // the benchmark parses the DSNs of other servers
 		for i := range cfg.DSNs {
 			if err := readDSN("--dsn", &cfg.DSNs[i]); err != nil {
 				return err
@@ -185,7 +176,7 @@ func (c *benchCmd) print(report interface{ Print(w io.Writer) }, err error) erro
 }
 
 func (c *benchCmd) checkNodeCPU() error {
-	applies := (c.Scaling || len(c.Rate) > 0) && !c.Suite && c.URL == ""
+	applies := (c.Scaling || len(c.Rate) > 0) && c.URL == ""
 	inRange := c.NodeCPU >= serveproc.MinCores && c.NodeCPU <= float64(runtime.NumCPU())
 	switch {
 	case c.NodeCPU == 0:
@@ -199,12 +190,9 @@ func (c *benchCmd) checkNodeCPU() error {
 	return nil
 }
 
-func (c *benchCmd) checkProtection() error {
-	switch {
-	case c.URL == "" && c.Credentials != discovery.Credentials{}:
-		return errors.New("--token-file, --cert, --cert-key and --ca are for the coordinator at --url; --tls and --token generate their own")
-	case c.Token && c.Nodes > 1 && !c.TLS:
-		return errors.New("authentication in a cluster requires TLS between its nodes: add --tls")
+func (c *benchCmd) checkCredentials() error {
+	if c.URL == "" && c.Credentials != (discovery.Credentials{}) {
+		return errors.New("--token-file, --cert, --cert-key and --ca are for the coordinator at --url")
 	}
 	return nil
 }
@@ -217,19 +205,6 @@ func (c *benchCmd) checkInside() error {
 		return errors.New("--inside does not apply to --participants " + c.Participants + ": choose postgres, mysql, redis or a broker")
 	case c.URL != "":
 		return errors.New("--inside needs a coordinator that the benchmark starts: omit --url")
-	}
-	return nil
-}
-
-// checkBatching rejects the flags that are missing from, or do not apply to, a comparison with unbatched calls.
-func (c *benchCmd) checkBatching() error {
-	switch databases := strings.HasPrefix(c.Participants, "postgres"); {
-	case !c.Batching:
-		return nil
-	case !databases && c.Participants != "http":
-		return errors.New("--batching supports --participants http, postgres and postgres-agents")
-	case databases && len(c.DSN) == 0:
-		return errors.New("--participants " + c.Participants + " needs databases: specify --dsn once for each participant")
 	}
 	return nil
 }
@@ -286,6 +261,6 @@ type benchParticipantsCmd struct{ bench.ParticipantFiles }
 func (c *benchParticipantsCmd) Run() error {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
-	go keepHeapFloor(ctx) // match the GC settings of the clients
+	go heapfloor.Keep(ctx, heapfloor.Node) // match the GC settings of the clients
 	return bench.ServeParticipants(os.Stdout, os.Stdin, c.ParticipantFiles)
 }

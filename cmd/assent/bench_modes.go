@@ -28,17 +28,10 @@ type benchMode struct {
 // modes lists the measurements. If several are selected that do not exclude each other, the first one runs.
 func (c *benchCmd) modes() []benchMode {
 	var (
-		suite        = benchFlag{"--suite", c.Suite}
 		scaling      = benchFlag{"--scaling", c.Scaling}
 		contention   = benchFlag{"--contention", c.Contention}
 		payments     = benchFlag{"--payments", len(c.Payments) > 0}
 		orders       = benchFlag{"--orders", len(c.Orders) > 0}
-		batching     = benchFlag{"--batching", c.Batching}
-		protected    = benchFlag{"--tls or --token", c.TLS || c.Token}
-		idempotency  = benchFlag{"--idempotency", c.Idempotency}
-		history      = benchFlag{"--history", c.History}
-		viewers      = benchFlag{"--viewers", c.Viewers != 0}
-		byHand       = benchFlag{"--by-hand", c.ByHand != ""}
 		broker       = benchFlag{"--participants " + c.Participants, bench.IsQueue(c.Participants)}
 		rate         = benchFlag{"--rate", len(c.Rate) > 0}
 		actions      = benchFlag{"--actions", c.Actions}
@@ -47,26 +40,14 @@ func (c *benchCmd) modes() []benchMode {
 		participants = benchFlag{"--participants", c.Participants != "http"}
 		keys         = benchFlag{"--keys", c.Keys != 1}
 	)
-	suitesAnd := func(others ...benchFlag) []benchFlag { return append(others, suite, scaling, contention, byHand) }
 	return []benchMode{
-		{flag: suite, run: c.runSuite},
 		{flag: scaling, run: c.runScaling},
 		{flag: contention, run: c.runContention, standalone: true},
-		{
-			flag:     orders,
-			run:      c.runOrders,
-			excludes: suitesAnd(payments, batching, protected, history, idempotency, viewers, rate, actions, url, keys),
-		},
-		{flag: payments, run: c.runPayments, excludes: suitesAnd(batching, protected, history, idempotency, viewers, url, keys)},
-		{flag: batching, run: c.runBatching, excludes: suitesAnd(actions, protected, viewers, url)},
-		{flag: protected, run: c.runProtected, standalone: true, excludes: suitesAnd()},
-		{flag: idempotency, run: c.runIdempotency, standalone: true, excludes: suitesAnd(history, protected, viewers, actions, batching)},
-		{flag: history, run: c.runHistory, standalone: true, excludes: suitesAnd(protected, viewers, actions, batching)},
-		{flag: viewers, run: c.runViewers, standalone: true, excludes: suitesAnd(protected)},
-		{flag: byHand, run: c.runByHand, standalone: true},
-		{flag: broker, run: c.runQueue, excludes: []benchFlag{suite, scaling, url}},
-		{flag: rate, run: c.runTransactions, excludes: suitesAnd(protected, batching, viewers, history, idempotency, payments, broker)},
-		{flag: actions, run: c.runTransactions, excludes: suitesAnd(dsn, participants)},
+		{flag: orders, run: c.runOrders, excludes: []benchFlag{payments, rate, actions, url, keys, scaling, contention}},
+		{flag: payments, run: c.runPayments, excludes: []benchFlag{url, keys, scaling, contention}},
+		{flag: broker, run: c.runQueue, excludes: []benchFlag{scaling, url}},
+		{flag: rate, run: c.runTransactions, excludes: []benchFlag{payments, broker, scaling, contention}},
+		{flag: actions, run: c.runTransactions, excludes: []benchFlag{dsn, participants, scaling, contention}},
 	}
 }
 
@@ -103,10 +84,6 @@ func (c *benchCmd) runTransactions(ctx context.Context, cfg bench.Config) error 
 	return c.print(bench.Run(ctx, cfg, os.Stderr))
 }
 
-func (c *benchCmd) runSuite(ctx context.Context, cfg bench.Config) error {
-	return c.print(bench.RunSuite(ctx, cfg.Binary, c.Dir, os.Stderr))
-}
-
 func (c *benchCmd) runScaling(ctx context.Context, cfg bench.Config) error {
 	report, err := bench.RunScaling(ctx, cfg.Binary, c.Dir, c.Tables, c.NodeCPU, os.Stderr)
 	return errors.Join(err, c.printPartial(report, len(report.Rows)))
@@ -140,36 +117,6 @@ func (c *benchCmd) runOrders(ctx context.Context, cfg bench.Config) error {
 		return &exitError{exitUsage, err}
 	}
 	return c.print(bench.RunOrders(ctx, orders, os.Stderr))
-}
-
-func (c *benchCmd) runBatching(ctx context.Context, cfg bench.Config) error {
-	return c.print(bench.RunBatching(ctx, cfg, os.Stderr))
-}
-
-func (c *benchCmd) runProtected(ctx context.Context, cfg bench.Config) error {
-	return c.print(bench.RunProtected(ctx, cfg, bench.Protection{TLS: c.TLS, Token: c.Token}, os.Stderr))
-}
-
-func (c *benchCmd) runIdempotency(ctx context.Context, cfg bench.Config) error {
-	return c.print(bench.RunIdempotency(ctx, cfg, c.Records, os.Stderr))
-}
-
-func (c *benchCmd) runHistory(ctx context.Context, cfg bench.Config) error {
-	return c.print(bench.RunHistory(ctx, cfg, c.Records, os.Stderr))
-}
-
-func (c *benchCmd) runViewers(ctx context.Context, cfg bench.Config) error {
-	if c.Viewers < 0 {
-		return &exitError{exitUsage, errors.New("--viewers must be greater than 0")}
-	}
-	return c.print(bench.RunViewers(ctx, cfg, c.Viewers, os.Stderr))
-}
-
-func (c *benchCmd) runByHand(ctx context.Context, cfg bench.Config) error {
-	if err := readDSN("--by-hand", &c.ByHand); err != nil {
-		return err
-	}
-	return c.print(bench.RunByHand(ctx, cfg, c.ByHand, os.Stderr))
 }
 
 func (c *benchCmd) runQueue(ctx context.Context, cfg bench.Config) error {

@@ -259,7 +259,7 @@ func TestUsageErrorsExplainTheMistake(t *testing.T) {
 		{"rebind passes on the prefix", "agent rebind --kind redis --dsn redis://127.0.0.1:1 --trust-settings --prefix a:", "without a colon"},
 		{"rebind passes on TLS files", "agent rebind --kind mysql --dsn mysql://a@127.0.0.1:1/b --dsn-cert c.pem", "must be set together"},
 		{"ambiguous rate", "bench --rate 1,500", "one rate or several"},
-		{"rate in the suite", "bench --rate 5 --suite", "omit --suite"},
+		{"rate with contention", "bench --rate 5 --contention", "omit --contention"},
 		{"workers without a rate", "bench --workers 8", "add --rate"},
 		{"workers without work", "bench --rate 3x --workers 8", "add --service-time"},
 		{"contention elsewhere", "bench --contention --url http://127.0.0.1:1", "omit --url"},

@@ -18,6 +18,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"github.com/assent-tx/assent/internal/config"
+	"github.com/assent-tx/assent/internal/heapfloor"
 	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/node/console"
 	"github.com/assent-tx/assent/internal/node/server"
@@ -46,7 +47,7 @@ func (c *serveCmd) Run(ctx context.Context, std *streams, parsed *kong.Context) 
 	for _, note := range c.Notes {
 		log.Warn(note)
 	}
-	go keepHeapFloor(ctx)
+	go heapfloor.Keep(ctx, heapfloor.Node)
 	addSyncThread()
 
 	hosts, err := c.hosts(log)

@@ -19,6 +19,15 @@ import (
 
 // differs maps each deliberate break to the words with which the changelog names it.
 var differs = map[string]string{
+	"assent bench --batching: gone":              "`--batching`",
+	"assent bench --by-hand: gone":               "`--by-hand`",
+	"assent bench --history: gone":               "`--history`",
+	"assent bench --idempotency: gone":           "`--idempotency`",
+	"assent bench --records: gone":               "`--records`",
+	"assent bench --suite: gone":                 "`--suite`",
+	"assent bench --tls: gone":                   "`--tls`",
+	"assent bench --token: gone":                 "`--token`",
+	"assent bench --viewers: gone":               "`--viewers`",
 	"assent restore --no-hold: gone":             "`--no-hold`",
 	"assent schema postgres --no-tables: gone":   "`--no-tables`",
 	"assent serve --no-idempotency-header: gone": "`--no-idempotency-header`",

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	mathrand "math/rand/v2"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -68,7 +69,7 @@ func RunContention(ctx context.Context, cfg Config, only string, progress io.Wri
 		return found, fmt.Errorf("no workload matches %q: the workloads are %s", only, strings.Join(names, ", "))
 	}
 	cfg.Branches = 1
-	b, _, stop, err := startHTTP(ctx, cfg, contendedPath)
+	b, stop, err := startHTTP(ctx, cfg, contendedPath)
 	if err != nil {
 		return found, err
 	}
@@ -131,7 +132,7 @@ func (b *run) contend(ctx context.Context, client *assent.Client, w contention.W
 		sum += d
 	}
 	row.Transactions, row.Readers = len(contended.latencies), len(contended.reader)
-	row.TxnPerSecond, row.AlonePerSecond, row.RatioToAlone = median(rates), median(alone), median(ratios)
+	row.TxnPerSecond, row.AlonePerSecond, row.RatioToAlone = Median(rates), Median(alone), Median(ratios)
 	row.AbortsPerTxn, row.NeedlessPerTxn = float64(contended.aborts)/n, yields.unnecessary/n
 	row.RestartsPerTxn = max(0, yields.all-float64(contended.aborts)) / n
 	row.P50, row.P99, row.P999 = ms(quantile(contended.latencies, 0.5)), ms(quantile(contended.latencies,
@@ -277,4 +278,31 @@ func (c *Contention) Print(w io.Writer) {
 	fmt.Fprintln(w, "\nalone: the same workload with separate keys for each client. aborts, restarts (invisible to the client), "+
 		"needless (those of both that were in no cycle): per commit.\nTimes are from the first attempt to the commit; "+
 		"longest: relative to the mean. Every transaction was prepared and committed exactly once.")
+}
+
+// startHTTP starts a coordinator, and HTTP participants that are registered at path.
+func startHTTP(ctx context.Context, cfg Config, path string) (b *run, stop func(), err error) {
+	dir, err := os.MkdirTemp(cfg.Dir, "assent-bench-")
+	if err != nil {
+		return nil, nil, err
+	}
+	work := &httpWorkload{cfg: cfg, path: path}
+	b = &run{cfg: cfg, coord: &coordinator{}, dir: dir, http: newClient(cfg.Concurrency), work: work}
+	stopCoordinator := func() {}
+	stop = func() {
+		stopCoordinator()
+		work.stop()
+		b.http.CloseIdleConnections()
+		_ = os.RemoveAll(dir)
+	}
+	stopNodes, err := b.startCoordinator(ctx, cfg.ServeFlags)
+	if err == nil {
+		stopCoordinator = stopNodes
+		err = work.start(ctx, b)
+	}
+	if err != nil {
+		stop()
+		return nil, nil, err
+	}
+	return b, stop, nil
 }

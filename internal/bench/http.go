@@ -32,6 +32,12 @@ func (w *httpWorkload) start(ctx context.Context, b *run) (err error) {
 	register := b.register
 	if w.cfg.Actions {
 		register = b.registerAction
+	} else if w.cfg.BatchURL {
+		register = func(ctx context.Context, name, url string, inFlight int) error {
+			urls := map[string]string{"prepare": url, "commit": url, "rollback": url, "batch": w.parts.url + batchPath}
+			// A new cluster accepts the field once it has raised its log level.
+			return eventually(ctx, func() error { return b.putService(ctx, name, inFlight, "http", urls) })
+		}
 	}
 	for i := range max(w.cfg.Branches, w.cfg.Spread) { // each branch has its own service
 		if err := register(ctx, service(i), w.parts.url+w.path+"?"+service(i), 1024); err != nil {
@@ -107,7 +113,7 @@ func (w *httpWorkload) bareCalls(ctx context.Context, b *run, duration time.Dura
 	return b.inParallel(ctx, duration, func(c *client) error {
 		var call bareCall
 		if k := n.Add(1) % uint64(1+len(calls)); k == 0 {
-			call = bareCall{b.submission(newID()), jsonHeader}
+			call = bareCall{b.submission(NewID()), jsonHeader}
 		} else {
 			call = calls[k-1]
 		}

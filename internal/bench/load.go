@@ -197,7 +197,7 @@ func (b *run) background(ctx context.Context) error {
 	_, err = b.inParallel(ctx, time.Hour, func(*client) error {
 		n := int(next.Add(1))
 		if n > b.cfg.Services {
-			return errDone
+			return ErrDone
 		}
 		return b.register(ctx, "idle-"+strconv.Itoa(n), silent.url+"/assent", 16)
 	})
@@ -211,11 +211,11 @@ func (b *run) background(ctx context.Context) error {
 	_, err = b.inParallel(ctx, time.Hour, func(c *client) error {
 		n := next.Add(1)
 		if n > int64(b.cfg.Open) {
-			return errDone
+			return ErrDone
 		}
 		// The number of waiters per key is limited, so use a new key for every waitersPerKey transactions.
 		// One of them acquires the lock and then waits for its participant.
-		id := newID()
+		id := NewID()
 		body := fmt.Sprintf(`{"id":"%v","wait":"none","timeout":"10m","operations":[{"service":"held","payload":1,"locks":[{"key":"k%d"}]}]}`,
 			id, n/waitersPerKey)
 		status, answer, err := b.submit(ctx, c, id, body)
@@ -241,7 +241,7 @@ func (b *run) submit(ctx context.Context, c *client, id txnid.ID, body string) (
 
 // do sends a request and reads the whole response into buf.
 func (b *run) do(req *http.Request, buf *bytes.Buffer) (int, []byte, error) {
-	if token := b.cfg.secrets.authorization; token != nil {
+	if token := b.cfg.Security.Authorization; token != nil {
 		req.Header["Authorization"] = token
 	}
 	resp, err := b.http.Do(req)
@@ -276,7 +276,8 @@ type sample struct {
 
 func (s sample) rate() float64 { return float64(len(s.latencies)) / s.elapsed.Seconds() }
 
-var errDone = errors.New("this client has nothing more to do")
+// ErrDone is returned by a client that has finished its work.
+var ErrDone = errors.New("this client has nothing more to do")
 
 // errNotCounted means that a call ended as expected, but is not part of the sample.
 var errNotCounted = errors.New("the call is not counted")
@@ -313,7 +314,7 @@ func (b *run) inParallel(ctx context.Context, duration time.Duration, work func(
 				case err == nil:
 					samples[i] = append(samples[i], time.Since(began))
 				case errors.Is(err, errNotCounted):
-				case errors.Is(err, errDone):
+				case errors.Is(err, ErrDone):
 					return
 				case errors.As(err, &overload):
 					refused.Add(1)

@@ -13,7 +13,7 @@ import (
 func TestClientsBackOffWhenTheSDKGivesUpUnderOverload(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		b := &run{cfg: Config{Concurrency: 1}}
-		results := []error{&assent.Error{Reason: assent.ReasonOverloaded}, nil, errDone}
+		results := []error{&assent.Error{Reason: assent.ReasonOverloaded}, nil, ErrDone}
 		s, err := b.inParallel(t.Context(), time.Minute, func(*client) error {
 			result := results[0]
 			results = results[1:]

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"net/http"
 	"os"
@@ -18,6 +19,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/assent-tx/assent/internal/protocol/batch"
 	"github.com/assent-tx/assent/internal/protocol/signature"
 )
 
@@ -136,6 +138,24 @@ func (p *Participants) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 var jsonType = []string{"application/json"}
 
+const batchPath = "/batch"
+
+// serveBatch serves a batch as the Go SDK does: each of its calls is a request to ServeHTTP.
+func (p *Participants) serveBatch(w http.ResponseWriter, r *http.Request) {
+	body, err := batch.ReadAll(http.MaxBytesReader(w, r.Body, batch.MaxBytes), r.ContentLength)
+	switch {
+	case err != nil:
+	case batch.IsProbe(body):
+		err = batch.ServeProbe(w, r)
+	default:
+		server := batch.Server{Handler: p, Serves: func(path string) bool { return path == "/assent" }, Logger: slog.Default()}
+		server.Serve(r.Context(), w, r, body)
+	}
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+	}
+}
+
 // count records a call by its Idempotency-Key (transaction/branch/phase), and returns the response body.
 // It returns false if the key is malformed.
 func (p *Participants) count(key string) ([]byte, bool) {
@@ -234,7 +254,7 @@ type participants struct {
 }
 
 func startParticipants(ctx context.Context, cfg *Config) (*participants, error) {
-	cmd := exec.Command(cfg.Binary, append([]string{"bench-participants"}, cfg.secrets.participantFlags...)...)
+	cmd := exec.Command(cfg.Binary, append([]string{"bench-participants"}, cfg.Security.ParticipantFlags...)...)
 	cmd.Stderr = os.Stderr
 	stdin, err := cmd.StdinPipe()
 	if err != nil {
@@ -250,7 +270,7 @@ func startParticipants(ctx context.Context, cfg *Config) (*participants, error) 
 	p := &participants{
 		cmd:    cmd,
 		stdin:  stdin,
-		client: &http.Client{Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: cfg.secrets.tls}, Timeout: 30 * time.Second},
+		client: &http.Client{Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: cfg.Security.TLS}, Timeout: 30 * time.Second},
 	}
 	line := make(chan string, 1)
 	go func() {

@@ -179,7 +179,7 @@ func (p *payer) alternate(ctx context.Context, progress io.Writer) ([]PaymentRes
 		slices.Sort(s.latencies)
 		slices.Sort(s.reads)
 		results[i] = PaymentResult{
-			Form: form, PerSecond: median(s.rates), Ratio: median(s.ratios),
+			Form: form, PerSecond: Median(s.rates), Ratio: Median(s.ratios),
 			P50: ms(quantile(s.latencies, 0.5)), P99: ms(quantile(s.latencies, 0.99)),
 			Committed: len(s.latencies), Refused: s.refused.Load(), Conflicts: s.conflicts.Load(),
 			Reads: len(s.reads), ReadP50: ms(quantile(s.reads, 0.5)),

@@ -48,7 +48,7 @@ func (w *postgresWorkload) setUp(ctx context.Context, dir string) ([]string, err
 	}
 	numbers := map[string]int{} // of the databases, by address and name
 	for i, dsn := range w.cfg.DSNs {
-		cfg, err := pgxpool.ParseConfig(inSchema(dsn))
+		cfg, err := pgxpool.ParseConfig(InSchema(dsn))
 		if err != nil {
 			return nil, fmt.Errorf("the DSN of database %d is not valid", i+1) // pgx's error may hold the password
 		}
@@ -85,7 +85,7 @@ func (w *postgresWorkload) setUp(ctx context.Context, dir string) ([]string, err
 		flags = append(flags, "--operations", file)
 	}
 	for i, dsn := range w.cfg.DSNs {
-		w.specs = append(w.specs, agentSpec{"postgres", service(i), inSchema(dsn), flags, w.cfg.separateAgents()})
+		w.specs = append(w.specs, agentSpec{"postgres", service(i), InSchema(dsn), flags, w.cfg.separateAgents()})
 	}
 	return w.serveFlags(dir)
 }
@@ -99,9 +99,9 @@ func (w *postgresWorkload) start(ctx context.Context, b *run) error {
 	return w.reset(ctx)
 }
 
-// inSchema sets the DSN's search_path to the benchmark's schema, so that neither the benchmark nor the
+// InSchema sets the DSN's search_path to the benchmark's schema, so that neither the benchmark nor the
 // agent touches anything else in the database.
-func inSchema(dsn string) string {
+func InSchema(dsn string) string {
 	switch {
 	case !strings.Contains(dsn, "://"):
 		return dsn + " search_path=" + benchSchema

@@ -33,13 +33,19 @@ const (
 	scaleOutServices = 32
 )
 
-func scalingRuns() (tables []string, runs map[string][]suiteRun) {
-	runs = map[string][]suiteRun{}
+// scalingRun is one row of a table. set overrides the settings that all runs share.
+type scalingRun struct {
+	name string
+	set  func(*Config)
+}
+
+func scalingRuns() (tables []string, runs map[string][]scalingRun) {
+	runs = map[string][]scalingRun{}
 	add := func(table, name string, set func(*Config)) {
 		if len(runs[table]) == 0 {
 			tables = append(tables, table)
 		}
-		runs[table] = append(runs[table], suiteRun{name, set})
+		runs[table] = append(runs[table], scalingRun{name, set})
 	}
 	scaleOut := func(table string, nodes, shards int, tableDepth uint32) {
 		add(fmt.Sprintf("scale-out: %d Go clients for each node, %s", clientsPerNode, table), fmt.Sprintf("%d nodes, %d shards", nodes, shards),

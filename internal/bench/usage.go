@@ -72,7 +72,7 @@ func (b *run) usage(ctx context.Context) (resourceUsage, error) {
 			coordinatorUs: 1e6 * metric(text, "process_cpu_seconds_total"), rssMiB: metric(text, "process_resident_memory_bytes") / (1 << 20),
 		}
 		if i < len(b.coord.pids) {
-			if of.rssMiB, err = peakMiB(b.coord.pids[i]); err != nil {
+			if of.rssMiB, err = PeakMiB(b.coord.pids[i]); err != nil {
 				return resourceUsage{}, err
 			}
 		}
@@ -120,8 +120,8 @@ func metric(text []byte, name string) float64 {
 	return v
 }
 
-// peakMiB returns the peak resident memory of a process; see proc(5).
-func peakMiB(pid int) (float64, error) {
+// PeakMiB returns the peak resident memory of a process; see proc(5).
+func PeakMiB(pid int) (float64, error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
 		return 0, err

@@ -55,10 +55,22 @@ type floor struct {
 	appendLatency time.Duration
 }
 
-func newID() txnid.ID {
+// NewID returns a random id with the current time.
+func NewID() txnid.ID {
 	var random [10]byte
 	_, _ = rand.Read(random[:]) // never returns an error; it crashes the process instead
 	return txnid.New(uint64(time.Now().UnixMilli()), random)
+}
+
+// nextSubmission returns the id and the body of a new transaction.
+func (b *run) nextSubmission() (txnid.ID, string) {
+	id := NewID()
+	if !b.keyed {
+		return id, b.submission(id)
+	}
+	key := id.String()
+	id = id.ForKey(key)
+	return id, `{"idempotency_key":"` + key + `",` + b.submission(id)[1:]
 }
 
 // submission returns the JSON body of a transaction that has one operation at each service.

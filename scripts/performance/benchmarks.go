@@ -56,11 +56,11 @@ var sections = []section{
 	{"Transactions across services", []benchmark{
 		floorBenchmark("two-phase", "Two-phase commit", ""),
 		{
-			"by-hand", assentBench("--by-hand {postgres}"), fromJSON(byHandRate),
+			"by-hand", experiment("by-hand --dsn {postgres}"), fromJSON(byHandRate),
 			[]row{{"Two-phase commit, waiting for all commits", rate, "hand-written coordinator"}},
 		},
 		{
-			"latency", assentBench("--by-hand {postgres} --concurrency 1"), fromJSON(byHandLatency),
+			"latency", experiment("by-hand --dsn {postgres} --concurrency 1"), fromJSON(byHandLatency),
 			[]row{{"Two-phase commit, 1 client", latency, "hand-written coordinator"}},
 		},
 		floorBenchmark("sagas", "Sagas", "--actions"),
@@ -110,13 +110,13 @@ var sections = []section{
 		kafkaBenchmark("kafka-local", "A local commit and a Kafka event", "local --poll-interval 5ms"),
 	}},
 	{"Optional features", []benchmark{
-		{"tls", assentBench("--tls --token --rounds 15"), fromJSON(protection), []row{{"TLS, tokens, signed calls", rate, "without"}}},
+		{"tls", experiment("protection --tls --token --rounds 15"), fromJSON(protection), []row{{"TLS, tokens, signed calls", rate, "without"}}},
 		{
-			"history", assentBench("--history --records 500000"), fromJSON(history),
-			[]row{{"History", rate, "without"}, {"Label lookup, 500,000 records", latency, "5,000 records"}},
+			"lookups", experiment("lookups --records 500000"), fromJSON(lookups),
+			[]row{{"Label lookup, 500,000 records", latency, "5,000 records"}},
 		},
-		{"idempotency", assentBench("--idempotency"), fromJSON(idempotency), []row{{"Idempotency keys", rate, "without"}}},
-		{"batching", assentBench("--batching"), fromJSON(batching), []row{{"Batching, 256 clients", rate, "without"}}},
+		{"idempotency", experiment("idempotency"), fromJSON(idempotency), []row{{"Idempotency keys", rate, "without"}}},
+		{"batching", experiment("batching"), fromJSON(batching), []row{{"Batching, 256 clients", rate, "without"}}},
 	}},
 	{"Clusters", []benchmark{
 		{

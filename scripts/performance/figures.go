@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/bench"
+	"github.com/assent-tx/assent/scripts/performance/experiments"
 )
 
 // figure is the measurement in one row.
@@ -82,27 +83,27 @@ func broker(r *bench.QueueReport) []figure {
 }
 
 // byHandRate and byHandLatency use the variant that waits for every commit, as the loop does.
-func byHandRate(r *bench.ByHand) []figure {
+func byHandRate(r *experiments.ByHand) []figure {
 	return []figure{{r.Completed.TxnPerSecond, r.Loop.TxnPerSecond}}
 }
 
-func byHandLatency(r *bench.ByHand) []figure {
+func byHandLatency(r *experiments.ByHand) []figure {
 	return []figure{{r.Completed.P50, r.Loop.P50}}
 }
 
-func protection(r *bench.ProtectedReport) []figure {
+func protection(r *experiments.ProtectedReport) []figure {
 	return []figure{{r.Protected.TxnPerSecond, r.Plain.TxnPerSecond}}
 }
 
-func history(r *bench.History) []figure {
-	return []figure{{r.With.TxnPerSecond, r.Without.TxnPerSecond}, {r.Large.LookupP50, r.Small.LookupP50}}
+func lookups(r *experiments.Lookups) []figure {
+	return []figure{{r.Large.LookupP50, r.Small.LookupP50}}
 }
 
-func idempotency(r *bench.Idempotency) []figure {
+func idempotency(r *experiments.Idempotency) []figure {
 	return []figure{{r.With.TxnPerSecond, r.Without.TxnPerSecond}}
 }
 
-func batching(r *bench.Batching) (figures []figure) {
+func batching(r *experiments.Batching) (figures []figure) {
 	for _, row := range r.Rows {
 		if row.Batched.Concurrency > 1 { // one client has nothing to batch
 			figures = append(figures, figure{row.Batched.TxnPerSecond, row.Unbatched.TxnPerSecond})

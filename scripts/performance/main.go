@@ -12,6 +12,7 @@
 //	performance NAME...            print the results of some benchmarks, or of "overload", without saving
 //	performance -render            only write the table and the charts
 //	performance -trial [NAME...]   check that benchmarks work, with short rounds and without saving
+//	performance experiment NAME    run one of the measurements that `assent bench` lacks; -h lists them and their flags
 package main
 
 import (
@@ -21,7 +22,12 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/signal"
 	"slices"
+	"syscall"
+
+	"github.com/assent-tx/assent/internal/heapfloor"
+	"github.com/assent-tx/assent/scripts/performance/experiments"
 )
 
 const (
@@ -38,6 +44,8 @@ func main() {
 	flag.Parse()
 	var err error
 	switch {
+	case flag.Arg(0) == "experiment" && flag.NFlag() == 0:
+		err = runExperiment(flag.Args()[1:])
 	case (*renderOnly || *resume) && flag.NFlag()+flag.NArg() > 1:
 		err = errors.New("-render and -resume take no other arguments")
 	case *update && (*trial || flag.NArg() == 0 || slices.Contains(flag.Args(), overloadName)):
@@ -55,6 +63,13 @@ func main() {
 		fmt.Fprintln(os.Stderr, "performance:", err)
 		os.Exit(1)
 	}
+}
+
+func runExperiment(args []string) error {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	go heapfloor.Keep(ctx, heapfloor.Node) // as the clients of `assent bench` do
+	return experiments.Run(ctx, args, os.Stdout, os.Stderr)
 }
 
 // printOnly measures the named benchmarks, or all of them. It saves nothing.

@@ -16,15 +16,19 @@ const (
 )
 
 // programs holds absolute paths, because the tests run in their package's directory.
-type programs struct{ assent, tpcc, tests string }
+type programs struct{ self, assent, tpcc, tests string }
 
 func build(ctx context.Context, withTests bool) (programs, error) {
 	root, err := os.Getwd()
 	if err != nil {
 		return programs{}, err
 	}
+	self, err := os.Executable()
+	if err != nil {
+		return programs{}, err
+	}
 	dir := filepath.Join(root, workDir)
-	p := programs{filepath.Join(dir, "assent"), filepath.Join(dir, "tpcc"), filepath.Join(dir, "e2e.test")}
+	p := programs{self, filepath.Join(dir, "assent"), filepath.Join(dir, "tpcc"), filepath.Join(dir, "e2e.test")}
 	builds := [][]string{{"build", "-o", p.assent, "./cmd/assent"}}
 	if withTests {
 		builds = append(builds, []string{"build", "-o", p.tpcc, "./scripts/performance/tpcc"})
@@ -49,14 +53,21 @@ const (
 	shortRounds = "--rounds 1 --duration 500ms --warmup 100ms"
 )
 
-// assentBench runs three rounds of five seconds, unless flags overrides that.
+// defaultFlags asks for three rounds of five seconds. Later flags override it.
+const defaultFlags = " --output json --rounds 3 --duration 15s --warmup 2s "
+
 func assentBench(flags string) command {
-	const defaults = "{assent} bench --output json --rounds 3 --duration 15s --warmup 2s "
-	short := shortRounds
-	if strings.Contains(flags, "--records") {
-		short = "--rounds 1 --duration 4s --records 1000" // a shorter round may archive nothing
+	return command{withServers + "{assent} bench" + defaultFlags + flags, shortRounds}
+}
+
+// experiment runs one of the experiments, whose name args begins with.
+func experiment(args string) command {
+	name, flags, _ := strings.Cut(args, " ")
+	short := shortRounds + " --records 1000"
+	if name == "idempotency" {
+		short += " --duration 4s" // a shorter round may archive nothing
 	}
-	return command{withServers + defaults + flags, short}
+	return command{withServers + "{performance} experiment " + name + " --assent {assent}" + defaultFlags + flags, short}
 }
 
 // execute runs a benchmark, and returns its standard output.
@@ -65,7 +76,7 @@ func (p programs) execute(ctx context.Context, b benchmark, trial bool) (string,
 	if trial {
 		args = append(args, strings.Fields(b.command.short)...)
 	}
-	paths := strings.NewReplacer("{assent}", p.assent, "{tpcc}", p.tpcc)
+	paths := strings.NewReplacer("{performance}", p.self, "{assent}", p.assent, "{tpcc}", p.tpcc)
 	for i := range args {
 		args[i] = paths.Replace(args[i])
 	}

@@ -113,6 +113,7 @@ var RawInputs = map[string]string{
 	"internal/text/input":    "the reader itself",
 	"internal/text/yamlfile": "the reader itself",
 
+	"internal/heapfloor":                          "checks whether a variable of the Go runtime is set",
 	"internal/node/history":                       "its own binary files",
 	"internal/conformance/participantsuite.shell": "the output of a command",
 	"examples/conformance/client":                 "variables that the conformance suite sets",
@@ -124,7 +125,6 @@ var RawInputs = map[string]string{
 	"cmd/assent.restoreCmd.Run":     "a backup is binary",
 	"cmd/assent.readInput":          "a file or standard input, decoded by input.Text",
 	"cmd/assent.secureCertCmd.node": "copies the files that secure init wrote",
-	"cmd/assent.keepHeapAbove":      "checks whether a variable of the Go runtime is set",
 	"cmd/assent.addSyncThread":      "checks whether a variable of the Go runtime is set",
 
 	"..submitted.timeForMark":                     "reads a node's response",
@@ -166,6 +166,7 @@ var RawInputs = map[string]string{
 	"internal/test/support/redistest":  "test bed",
 	"scripts/openapi":                  "build tool",
 	"scripts/performance":              "build tool",
+	"scripts/performance/experiments":  "build tool",
 	"scripts/performance/tpcc":         "build tool",
 	"scripts/tiers":                    "build tool",
 }

@@ -7,14 +7,14 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/bench"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/scripts/performance/experiments"
 )
 
 // Both wait modes and the hand-written baseline commit exactly once and report measurements.
 func TestBenchMeasuresTheHandWrittenBaseline(t *testing.T) {
 	r := benchByHand(t, 4, "--rounds", "1", "--duration", "300ms", "--warmup", "50ms")
-	for name, row := range map[string]*bench.ByHandRow{"loop": &r.Loop, "decided": &r.Decided, "completed": &r.Completed} {
+	for name, row := range map[string]*experiments.ByHandRow{"loop": &r.Loop, "decided": &r.Decided, "completed": &r.Completed} {
 		if row.Transactions == 0 || row.TxnPerSecond <= 0 || row.P50 <= 0 || row.P50ToLoop <= 0 || row.RateToLoop <= 0 {
 			t.Errorf("%s: %+v", name, row)
 		}
@@ -29,7 +29,7 @@ func BenchmarkByHand(b *testing.B) {
 				r := benchByHand(b, clients, "--rounds", "5", "--duration", "5s", "--warmup", "1s")
 				b.ReportMetric(r.Loop.P50, "loop_p50_ms")
 				b.ReportMetric(r.Loop.TxnPerSecond, "loop/s")
-				for name, row := range map[string]*bench.ByHandRow{"decided": &r.Decided, "completed": &r.Completed} {
+				for name, row := range map[string]*experiments.ByHandRow{"decided": &r.Decided, "completed": &r.Completed} {
 					b.ReportMetric(row.P50, name+"_p50_ms")
 					b.ReportMetric(row.P50ToLoop, name+"_p50_ratio")
 					b.ReportMetric(row.RateToLoop, name+"_rate_ratio")
@@ -39,7 +39,7 @@ func BenchmarkByHand(b *testing.B) {
 	}
 }
 
-func benchByHand(t testing.TB, clients int, flags ...string) *bench.ByHand {
+func benchByHand(t testing.TB, clients int, flags ...string) *experiments.ByHand {
 	t.Helper()
-	return benchReport[bench.ByHand](t, append([]string{"--concurrency", strconv.Itoa(clients), "--by-hand", pgtest.Start(t).DSN("postgres")}, flags...)...)
+	return experimentReport[experiments.ByHand](t, append([]string{"by-hand", "--concurrency", strconv.Itoa(clients), "--dsn", pgtest.Start(t).DSN("postgres")}, flags...)...)
 }

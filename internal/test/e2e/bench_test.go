@@ -108,22 +108,6 @@ func benchReport[T any](t testing.TB, flags ...string) *T {
 	return r
 }
 
-// The participants reject unsigned calls, so the audit passes only if every call was signed.
-func TestBenchProtectedSignsEveryCall(t *testing.T) {
-	r := benchReport[bench.ProtectedReport](t, "--tls", "--token", "--concurrency", "8", "--rounds", "2", "--duration", "400ms", "--warmup", "50ms")
-	if !r.TLS || !r.Token || r.Plain.Transactions == 0 || r.Protected.Transactions == 0 || len(r.Ratios) != 2 || r.Ratio <= 0 ||
-		r.Own.Transactions == 0 || len(r.OwnRatios) != 2 || r.OwnRatio <= 0 {
-		t.Errorf("%+v", r)
-	}
-}
-
-func TestBenchViewersMeasuresConsoleLoad(t *testing.T) {
-	r := benchReport[bench.Viewers](t, "--viewers", "20", "--concurrency", "8", "--rounds", "1", "--duration", "1s", "--warmup", "50ms")
-	if r.Pages == 0 || len(r.Rates) != 1 || r.Rates[0] <= 0 || r.LoadMs <= 0 {
-		t.Errorf("%+v", r)
-	}
-}
-
 // Each bottleneck allows at most 50 commits a second. A slow machine only lowers that.
 func TestBenchOffersMoreThanTheBottleneckCommits(t *testing.T) {
 	for _, flags := range []string{"--service-time 10ms --hot", "--service-time 20ms --workers 1 --actions --dir " + t.TempDir() + "/new"} {

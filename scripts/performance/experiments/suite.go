@@ -1,10 +1,12 @@
-package bench
+package experiments
 
 import (
 	"context"
 	"fmt"
 	"io"
 	"time"
+
+	"github.com/assent-tx/assent/internal/bench"
 )
 
 // Goal is one measurement of the suite, and the limit that it must meet.
@@ -19,10 +21,10 @@ type Goal struct {
 // Kept reports whether the goal was reached in this run.
 func (g *Goal) Kept() bool { return g.Got == g.Limit || g.Got > g.Limit == g.Least }
 
-// Suite is the result of RunSuite.
+// Suite holds the goals of a single node, and the runs from which they were measured.
 type Suite struct {
-	Goals   []Goal             `json:"goals"`
-	Reports map[string]*Report `json:"reports"`
+	Goals   []Goal                   `json:"goals"`
+	Reports map[string]*bench.Report `json:"reports"`
 }
 
 // The coordinator's limit on waiting requests, and the number of clients, in the overload runs.
@@ -34,40 +36,39 @@ const (
 // suiteRun is one run of the suite. set overrides the settings that all runs share.
 type suiteRun struct {
 	name string
-	set  func(*Config)
+	set  func(*bench.Config)
 }
 
 var suiteRuns = []suiteRun{
-	{"64 clients", func(c *Config) { c.Rounds, c.Duration, c.NoFloor = 5, 10*time.Second, false }},
-	{"1 client", func(c *Config) { c.Concurrency, c.Rounds, c.Duration, c.NoFloor = 1, 5, 5*time.Second, false }},
-	{"10 services", func(c *Config) { c.Services = 10 }},
-	{"10,000 services", func(c *Config) { c.Services = 10_000 }},
-	{"100 open", func(c *Config) { c.Open = 100 }},
-	{"10,000 open", func(c *Config) { c.Open = 10_000 }},
-	{"2 keys", func(c *Config) { c.Concurrency = 16 }},
-	{"256 keys", func(c *Config) { c.Concurrency, c.Keys = 16, 128 }},
-	{"full, no snapshots", func(c *Config) { fullState(c, "1GiB") }},
-	{"full, snapshots", func(c *Config) { fullState(c, "4MiB") }},
-	{"640 clients, 64 served", func(c *Config) {
+	{"64 clients", func(c *bench.Config) { c.Rounds, c.Duration, c.NoFloor = 5, 10*time.Second, false }},
+	{"1 client", func(c *bench.Config) { c.Concurrency, c.Rounds, c.Duration, c.NoFloor = 1, 5, 5*time.Second, false }},
+	{"10 services", func(c *bench.Config) { c.Services = 10 }},
+	{"10,000 services", func(c *bench.Config) { c.Services = 10_000 }},
+	{"100 open", func(c *bench.Config) { c.Open = 100 }},
+	{"10,000 open", func(c *bench.Config) { c.Open = 10_000 }},
+	{"2 keys", func(c *bench.Config) { c.Concurrency = 16 }},
+	{"256 keys", func(c *bench.Config) { c.Concurrency, c.Keys = 16, 128 }},
+	{"full, no snapshots", func(c *bench.Config) { fullState(c, "1GiB") }},
+	{"full, snapshots", func(c *bench.Config) { fullState(c, "4MiB") }},
+	{"640 clients, 64 served", func(c *bench.Config) {
 		c.Concurrency, c.ServeFlags = overloadClients, []string{"--max-waiting-requests", fmt.Sprint(overloadLimit)}
 	}},
-	{"640 clients", func(c *Config) { c.Concurrency = overloadClients }},
+	{"640 clients", func(c *bench.Config) { c.Concurrency = overloadClients }},
 }
 
 // fullState configures a coordinator that retains the maximum number of ended transactions and has many open.
-func fullState(c *Config, snapshotBytes string) {
+func fullState(c *bench.Config, snapshotBytes string) {
 	c.Open, c.Ended, c.Duration = 10_000, 100_000, 8*time.Second
 	c.ServeFlags = []string{"--snapshot-bytes", snapshotBytes}
 }
 
-// RunSuite checks the performance goals of a single node. Each run takes a few seconds, and the suite
+// runSuite checks the performance goals of a single node. Each run takes a few seconds, and the suite
 // about three minutes.
-func RunSuite(ctx context.Context, binary, dir string, progress io.Writer) (*Suite, error) {
-	s := &Suite{Reports: map[string]*Report{}}
+func runSuite(ctx context.Context, binary string, progress io.Writer) (*Suite, error) {
+	s := &Suite{Reports: map[string]*bench.Report{}}
 	for i, r := range suiteRuns {
-		cfg := Config{
+		cfg := bench.Config{
 			Binary:      binary,
-			Dir:         dir,
 			Concurrency: 64,
 			Branches:    2,
 			Keys:        1,
@@ -79,7 +80,7 @@ func RunSuite(ctx context.Context, binary, dir string, progress io.Writer) (*Sui
 		}
 		r.set(&cfg)
 		fmt.Fprintf(progress, "%d of %d: %s\n", i+1, len(suiteRuns), r.name)
-		report, err := Run(ctx, cfg, io.Discard)
+		report, err := bench.Run(ctx, cfg, io.Discard)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", r.name, err)
 		}
@@ -90,7 +91,7 @@ func RunSuite(ctx context.Context, binary, dir string, progress io.Writer) (*Sui
 }
 
 func (s *Suite) evaluateGoals() {
-	at := func(name string) *Report { return s.Reports[name] }
+	at := func(name string) *bench.Report { return s.Reports[name] }
 	cpu := func(name, many, few string, per float64) Goal {
 		a, b := at(many), at(few)
 		return Goal{

@@ -1,4 +1,4 @@
-package main
+package heapfloor
 
 import (
 	"context"
@@ -10,7 +10,7 @@ import (
 
 func TestHeapFloorAdjustsGCPercentUnlessGOGCIsSet(t *testing.T) {
 	for live, want := range map[uint64]int{0: 2300, 4 << 20: 2300, 8 << 20: 2300, 48 << 20: 300, 96 << 20: 100, 200 << 20: 100, 320 << 20: 80, 8 << 30: 40} {
-		if got := gcPercent(heapFloor, live); got != want {
+		if got := gcPercent(Node, live); got != want {
 			t.Errorf("%d MiB in use: %d %%, want %d", live>>20, got, want)
 		}
 	}
@@ -24,7 +24,7 @@ func TestHeapFloorAdjustsGCPercentUnlessGOGCIsSet(t *testing.T) {
 	t.Cleanup(func() { debug.SetGCPercent(before) })
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
-	go func() { keepHeapFloor(ctx); close(done) }()
+	go func() { Keep(ctx, Node); close(done) }()
 	testkit.Await(t, "the GC percentage is set", func() bool { return current() != 100 })
 	cancel()
 	<-done
@@ -32,5 +32,5 @@ func TestHeapFloorAdjustsGCPercentUnlessGOGCIsSet(t *testing.T) {
 		t.Errorf("left at %d", current())
 	}
 	t.Setenv("GOGC", "50")
-	keepHeapFloor(t.Context()) // returns at once, because the user's setting takes precedence
+	Keep(t.Context(), Node) // returns at once, because the user's setting takes precedence
 }

@@ -1,4 +1,5 @@
-package main
+// Package heapfloor makes the garbage collector wait until the heap has reached a minimum size.
+package heapfloor
 
 import (
 	"context"
@@ -8,13 +9,13 @@ import (
 	"time"
 )
 
-// heapFloor is the size that the heap may reach before a collection, however little of it is live. Without
+// Node is the size that the heap may reach before a collection, however little of it is live. Without
 // it, a node with few transactions would collect a few MiB of garbage many times a second. A node that
 // retains 100,000 transactions reaches this size anyway.
-const heapFloor = 192 << 20
+const Node = 192 << 20
 
-// agentHeapFloor is the same for an agent, which must stay small.
-const agentHeapFloor = 32 << 20
+// Agent is the same for an agent, which must stay small.
+const Agent = 32 << 20
 
 // largeHeap is the live heap above which it may no longer double, so that a full outbox fits in 1 GiB.
 const largeHeap = 256 << 20
@@ -31,10 +32,8 @@ func gcPercent(floor, live uint64) int {
 	return int(max(200, floor*100/max(live, minLiveHeap))) - 100
 }
 
-// keepHeapFloor adjusts GOGC to maintain heapFloor until ctx is done, unless the environment sets GOGC.
-func keepHeapFloor(ctx context.Context) { keepHeapAbove(ctx, heapFloor) }
-
-func keepHeapAbove(ctx context.Context, floor uint64) {
+// Keep adjusts GOGC to maintain a floor, in bytes, until ctx is done, unless the environment sets GOGC.
+func Keep(ctx context.Context, floor uint64) {
 	if os.Getenv("GOGC") != "" {
 		return
 	}
