@@ -7,15 +7,16 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/assent-tx/assent/internal/protocol/problem"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 // The alerts rely on these series, which a healthy cluster does not have.
 func TestLatentFaultsAreExported(t *testing.T) {
 	v := &wire.Vitals{
-		Obstacles:       []wire.Obstacle{{Member: "n2@1"}, {Member: "n2@1"}, {Member: "n3@1", Standby: true}},
-		LocalCommitsOff: []wire.DisabledOperations{{Service: "shop", Count: 2}},
-		OversizedPools:  []wire.ServerPools{{Services: []string{"shop", "stock"}, Connections: 128, Limit: 100}},
+		Obstacles:      []wire.Obstacle{{Member: "n2@1"}, {Member: "n2@1"}, {Member: "n3@1", Standby: true}},
+		Problems:       []problem.Problem{{Kind: problem.LocalCommitsOff, Service: "shop", Count: 2}},
+		OversizedPools: []wire.ServerPools{{Services: []string{"shop", "stock"}, Connections: 128, Limit: 100}},
 	}
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(prometheus.CollectorFunc(func(ch chan<- prometheus.Metric) { collectLatentFaults(ch, v) }))

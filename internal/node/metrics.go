@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/assent-tx/assent/internal/node/rm/remote"
+	"github.com/assent-tx/assent/internal/protocol/problem"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -153,7 +154,7 @@ func collectLatentFaults(ch chan<- prometheus.Metric, v *wire.Vitals) {
 			ch <- prometheus.MustNewConstMetric(descCannotCall, prometheus.GaugeValue, 1, name)
 		}
 	}
-	for _, off := range v.LocalCommitsOff {
+	for _, off := range problem.OfKind(v.Problems, problem.LocalCommitsOff) {
 		ch <- prometheus.MustNewConstMetric(descLocalCommitsOff, prometheus.GaugeValue, float64(off.Count), off.Service)
 	}
 	excess := map[string]int{} // during a failover, one service may be the first at two servers

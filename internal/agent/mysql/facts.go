@@ -69,9 +69,3 @@ func (s *session) mayRun(ctx context.Context, texts ...string) error {
 	}
 	return nil
 }
-
-// ExposedOperations is included in the listing of prepared branches.
-func (d *database) ExposedOperations() map[string]string { return d.worker.catalog.ExposedOperations() }
-
-// Incidents is included in the listing of prepared branches.
-func (d *database) Incidents() map[string]string { return d.worker.catalog.Incidents() }

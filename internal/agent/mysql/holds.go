@@ -104,9 +104,3 @@ func (s *session) holdsState(ctx context.Context, create bool) (sqlagent.TableSt
 	}
 	return state, nil
 }
-
-// OverdueHolds is included in the listing of prepared branches.
-func (d *database) OverdueHolds() map[string]string { return d.expiry.Overdue() }
-
-// RowlessHolds is included in the listing of prepared branches.
-func (d *database) RowlessHolds() map[string]string { return d.expiry.Rowless() }

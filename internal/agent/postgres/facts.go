@@ -64,9 +64,3 @@ func factTables(db *sql.DB) sqlagent.FactTables {
 		return state == sqlagent.TableUsable, err
 	}}
 }
-
-// ExposedOperations is included in the listing of prepared branches.
-func (d *database) ExposedOperations() map[string]string { return d.catalog.ExposedOperations() }
-
-// Incidents is included in the listing of prepared branches.
-func (d *database) Incidents() map[string]string { return d.catalog.Incidents() }

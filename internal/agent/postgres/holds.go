@@ -94,9 +94,3 @@ func endReturn(ctx context.Context, tx *sql.Tx) error {
 		return nil
 	}))
 }
-
-// OverdueHolds is included in the listing of prepared branches.
-func (d *database) OverdueHolds() map[string]string { return d.expiry.Overdue() }
-
-// RowlessHolds is included in the listing of prepared branches.
-func (d *database) RowlessHolds() map[string]string { return d.expiry.Rowless() }

@@ -28,7 +28,7 @@ func (c *Catalog) Status() (status evidence.OperationsFile) {
 	if cause := c.unusable.Load(); cause != nil {
 		status.Error = *cause
 	}
-	causes := c.DisabledOperations()
+	causes := c.disabledOperations()
 	if denied := c.denied.Load(); denied != nil {
 		maps.Copy(causes, *denied)
 	}

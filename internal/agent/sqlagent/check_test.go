@@ -59,7 +59,7 @@ func TestRejectedStatementDisablesItsOperation(t *testing.T) {
 		c.checkRemaining(t.Context(), remaining)
 		c.expect(`{"op":"good"}`, "GOOD")
 		c.expect(`{"op":"bad"}`, want)
-		if disabled := c.DisabledOperations(); sweeps != wantSweeps || strings.HasPrefix(disabled["bad"], "line 3: ") != strings.HasPrefix(want, "no: ") {
+		if disabled := c.disabledOperations(); sweeps != wantSweeps || strings.HasPrefix(disabled["bad"], "line 3: ") != strings.HasPrefix(want, "no: ") {
 			t.Errorf("after %v: %d sweeps, want %d; disabled: %q", result, sweeps, wantSweeps, disabled)
 		}
 	}

@@ -42,7 +42,7 @@ func TestRefusedSQLIsReportedForAWhile(t *testing.T) {
 		c := openWithoutFile(t, &Sessions{}, func(context.Context) { sweeps++ })
 		expect := func(when string, reported bool, wantSweeps int) {
 			t.Helper()
-			cause := c.DisabledOperations()[wire.ClientSQL]
+			cause := c.disabledOperations()[wire.ClientSQL]
 			if strings.Contains(cause, "--allow-sql") != reported || c.Status().FailingCause != cause || sweeps != wantSweeps {
 				t.Errorf("%s: cause %q, status %+v, %d sweeps; want a report: %t, and %d sweeps", when, cause, c.Status(), sweeps, reported, wantSweeps)
 			}

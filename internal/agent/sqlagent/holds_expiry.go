@@ -71,6 +71,7 @@ type Expiry struct {
 }
 
 // holdProblems describes, by column, the holds that an agent reports.
+// Expired holds whose rows are missing do not count as overdue.
 type holdProblems struct{ overdue, rowless map[string]string }
 
 // StartExpiry starts an Expiry, which runs until it is closed. link.SDK must be set. StartExpiry returns nil for an
@@ -116,12 +117,6 @@ func (e *Expiry) Close() {
 		e.running.Wait()
 	}
 }
-
-// Overdue describes the overdue holds of each column that has some.
-func (e *Expiry) Overdue() map[string]string { return e.problems().overdue }
-
-// Rowless describes the expired holds whose rows are missing, for each column that has some. They do not count as overdue.
-func (e *Expiry) Rowless() map[string]string { return e.problems().rowless }
 
 func (e *Expiry) problems() holdProblems {
 	if e == nil || e.listed.Load() == nil {
@@ -214,7 +209,7 @@ func (e *Expiry) countHolds(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if !maps.Equal(listed, e.Overdue()) || !maps.Equal(rowless, e.Rowless()) {
+	if known := e.problems(); !maps.Equal(listed, known.overdue) || !maps.Equal(rowless, known.rowless) {
 		e.listed.Store(&holdProblems{listed, rowless})
 		e.requestSweep(ctx)
 	}

@@ -48,8 +48,8 @@ var incidentTexts = map[string]string{
 	change.RowKept:   "it aborted, but its row of %s was kept, because another writer had changed a number in it",
 }
 
-// Incidents returns the first incident of each transaction that has one, by the transaction's id.
-func (c *Catalog) Incidents() map[string]string {
+// listedIncidents returns the first incident of each transaction that has one, by the transaction's id.
+func (c *Catalog) listedIncidents() map[string]string {
 	if c == nil || c.incidents.listed.Load() == nil {
 		return nil
 	}
@@ -63,7 +63,7 @@ func (c *Catalog) followIncidents(ctx context.Context) {
 		return
 	}
 	listed, err := c.readIncidents(ctx)
-	changed := err == nil && !maps.Equal(listed, c.Incidents())
+	changed := err == nil && !maps.Equal(listed, c.listedIncidents())
 	if changed {
 		c.incidents.listed.Store(&listed)
 	}
@@ -167,8 +167,8 @@ func noteUnusual(ctx context.Context, results []Result) {
 	}
 }
 
-// ExposedOperations returns the first warning about what the database can do to each declared change.
-func (c *Catalog) ExposedOperations() map[string]string {
+// exposedOperations returns the first warning about what the database can do to each declared change.
+func (c *Catalog) exposedOperations() map[string]string {
 	if c == nil {
 		return nil
 	}

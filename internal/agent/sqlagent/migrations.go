@@ -53,7 +53,7 @@ func (c *Catalog) followMigrations(ctx context.Context) {
 			return
 		case <-time.After(pause):
 		}
-		if c.versions.Load().current.mayHaveIncidents(c.dialect) || len(c.Incidents()) > 0 {
+		if c.versions.Load().current.mayHaveIncidents(c.dialect) || len(c.listedIncidents()) > 0 {
 			c.followIncidents(ctx)
 		}
 		began := time.Now()

@@ -129,8 +129,8 @@ func (f operationsFile) missingPhases() map[string]string {
 	return warnings
 }
 
-// UnsafeOperations returns the warning of each operation that can lose data.
-func (c *Catalog) UnsafeOperations() map[string]string {
+// unsafeOperations returns the warning of each operation that can lose data.
+func (c *Catalog) unsafeOperations() map[string]string {
 	if c == nil {
 		return nil
 	}

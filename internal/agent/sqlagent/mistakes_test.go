@@ -75,7 +75,7 @@ func TestOnlyACertainlyMissingPhaseDisablesItsOperation(t *testing.T) {
 		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), "a is disabled: line 1: operation "+want) {
 			t.Errorf("%s: error %v, want %q", phases, err, want)
 		}
-		if disabled := c.DisabledOperations(); (disabled["a"] == "") != (want == "") || disabled["b"] != "" {
+		if disabled := c.disabledOperations(); (disabled["a"] == "") != (want == "") || disabled["b"] != "" {
 			t.Errorf("%s: the disabled operations are %q", phases, disabled)
 		}
 	}

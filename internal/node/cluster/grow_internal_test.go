@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/assent-tx/assent/internal/protocol/problem"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -106,7 +107,7 @@ func TestGrowthListsTheAffectedServices(t *testing.T) {
 func TestGrowthNeedsTheOperationsFilesOfAgentsInNodes(t *testing.T) {
 	nodes := []growthReport{{Member: "n1@1"}, {Member: "n2@2", Agents: []string{"inside"}}}
 	for service, want := range map[string]string{"inside": "restart/n2", "separate": ""} {
-		if err := checkOperationsFiles(nodes, []wire.DisabledOperations{{Service: service}}); causeAndNode(err) != want {
+		if err := checkOperationsFiles(nodes, []problem.Problem{{Service: service}}); causeAndNode(err) != want {
 			t.Errorf("%s: got %v, want %q", service, err, want)
 		}
 	}

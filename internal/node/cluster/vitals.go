@@ -34,8 +34,8 @@ func (c *Cluster) Vitals(ctx context.Context) ([]wire.Vitals, error) {
 		list[i] = c.vitalsFromStatus(r, m)
 		if c.reachable(m) {
 			all.Go(func() {
-				if v, err := vitalsCall.send(ctx, c, m, 0, true); err == nil {
-					list[i] = v
+				if answer, err := vitalsCall.send(ctx, c, m, 0, true); err == nil {
+					list[i] = answer.vitals()
 				}
 			})
 		}
@@ -44,8 +44,9 @@ func (c *Cluster) Vitals(ctx context.Context) ([]wire.Vitals, error) {
 	return list, nil
 }
 
-func (c *Cluster) doVitals(context.Context, *driver.Driver, bool) (wire.Vitals, error) {
-	return c.OwnVitals()
+func (c *Cluster) doVitals(context.Context, *driver.Driver, bool) (vitalsAnswer, error) {
+	v, err := c.OwnVitals()
+	return newVitalsAnswer(&v), err
 }
 
 // OwnVitals returns the health of this node.

@@ -157,7 +157,7 @@ func TestMetricsOfManyServicesNameTheOneWithAnUnsafeOperation(t *testing.T) {
 	defer listing.Close()
 	o.register(f, func(spec *wire.ServiceSpec) { spec.InDoubtURL = listing.URL })
 	o.registerMany(f, 0, 1100)
-	testkit.Await(o.t, "the listing is read", func() bool { return len(o.driver.SweepReport().Unsafe) == 1 })
+	testkit.Await(o.t, "the listing is read", func() bool { return len(o.driver.SweepReport().Problems) == 1 })
 	if got := o.withServiceGauges()["assent_service_unsafe_operations"][f.name]; got != 1 {
 		t.Errorf("%v unsafe operations, want 1", got)
 	}

@@ -19,8 +19,6 @@ const (
 
 	maxDigestBytes        = 64
 	maxOperationNameBytes = 128
-	maxFileServices       = 1000 // limit on the services in each list of problems in wire.Vitals
-	maxFileInstances      = 16   // limit on the instance names that such a list shows for one service
 )
 
 // operationsFiles keeps the latest report of each agent instance: the state of the file that defines its operations,
@@ -109,78 +107,5 @@ func (d *Driver) addOperationsFiles(s *wire.Service) {
 	for i := range s.Instances {
 		file := d.files.of(e.service.Generation, s.Instances[i].Name)
 		s.Instances[i].StatementsDigest, s.Instances[i].FileError = file.Digest, file.Error
-	}
-}
-
-// fileProblems returns two lists for wire.Vitals: the services with an instance that cannot use its operations file,
-// and the services whose instances have files with different statements.
-func (d *Driver) fileProblems() (unusable, different []wire.DisabledOperations) {
-	for _, service := range (verifierHost{d}).Services() {
-		broken, versions := wire.DisabledOperations{Service: service.Name}, wire.DisabledOperations{Service: service.Name}
-		var digests []string
-		for _, instance := range service.EachInstance() {
-			name := cmp.Or(instance.Instance, wire.Nameless)
-			file := d.files.of(service.Generation, name)
-			if file.Error != "" {
-				broken.Error = cmp.Or(broken.Error, file.Error)
-				countInstance(&broken, name)
-			}
-			if file.Digest != "" && !slices.Contains(digests, file.Digest) {
-				digests = append(digests, file.Digest)
-				countInstance(&versions, name)
-			}
-		}
-		if broken.Count > 0 && len(unusable) < maxFileServices {
-			unusable = append(unusable, broken)
-		}
-		if versions.Count > 1 && len(different) < maxFileServices {
-			different = append(different, versions)
-		}
-	}
-	return unusable, different
-}
-
-// withFailingOperations completes listed, the disabled operations that the periodic scan of services (the sweep) has
-// found. The sweep calls only one instance of each service, so it misses failures at the others. For each service that
-// is not in listed, the first instance that reports a failing operation is added.
-func (d *Driver) withFailingOperations(listed []wire.DisabledOperations) []wire.DisabledOperations {
-	all, known := slices.Clone(listed), countsByService(listed)
-	for _, service := range (verifierHost{d}).Services() {
-		for _, instance := range service.EachInstance() {
-			name := cmp.Or(instance.Instance, wire.Nameless)
-			file := d.files.of(service.Generation, name)
-			if len(file.Failing) > 0 && known[service.Name] == 0 && len(all) < maxFileServices {
-				all = append(all, wire.DisabledOperations{
-					Service: service.Name, Instance: name, Count: file.FailingCount, Names: file.Failing, Error: file.FailingCause,
-				})
-				break
-			}
-		}
-	}
-	return all
-}
-
-// localCommitsOff returns the services with an instance that has disabled local commits, for wire.Vitals.
-func (d *Driver) localCommitsOff() (all []wire.DisabledOperations) {
-	for _, service := range (verifierHost{d}).Services() {
-		off := wire.DisabledOperations{Service: service.Name}
-		for _, instance := range service.EachInstance() {
-			name := cmp.Or(instance.Instance, wire.Nameless)
-			if cause := d.files.of(service.Generation, name).localCommitsOff; cause != "" {
-				off.Error = cmp.Or(off.Error, cause)
-				countInstance(&off, name)
-			}
-		}
-		if off.Count > 0 && len(all) < maxFileServices {
-			all = append(all, off)
-		}
-	}
-	return all
-}
-
-func countInstance(summary *wire.DisabledOperations, name string) {
-	summary.Count++
-	if len(summary.Names) < maxFileInstances {
-		summary.Names = append(summary.Names, name)
 	}
 }

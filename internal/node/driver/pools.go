@@ -50,5 +50,5 @@ func oversized(pools []servicePool) []wire.ServerPools {
 		sum.Limit = max(sum.Limit, p.ServerLimit) // the reports differ for a moment after the limit has changed
 	}
 	sums = slices.DeleteFunc(sums, func(sum wire.ServerPools) bool { return sum.Connections <= sum.Limit })
-	return sums[:min(len(sums), maxFileServices)]
+	return sums[:min(len(sums), maxProblemsOfKind)]
 }

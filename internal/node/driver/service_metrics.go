@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/assent-tx/assent/internal/protocol/failure"
+	"github.com/assent-tx/assent/internal/protocol/problem"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
@@ -139,9 +140,10 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 	for _, e := range swept.CleanupErrors {
 		uncleaned[e.Service] = e.Since
 	}
-	disabled, unsafe := countsByService(n.withFailingOperations(swept.Disabled)), countsByService(swept.Unsafe)
-	exposed, incidents := countsByService(swept.Exposed), countsByService(swept.Incidents)
-	overdue, rowless := countsByService(swept.OverdueHolds), countsByService(swept.RowlessHolds)
+	warnings := n.problems(swept.Problems)
+	disabled, unsafe := countsByService(warnings, problem.DisabledOperations), countsByService(warnings, problem.UnsafeOperations)
+	exposed, incidents := countsByService(warnings, problem.ExposedOperations), countsByService(warnings, problem.Incidents)
+	overdue, rowless := countsByService(warnings, problem.OverdueHolds), countsByService(warnings, problem.RowlessHolds)
 	starved := map[string]int{}
 	for _, service := range swept.Starved {
 		starved[service] = 1
@@ -311,9 +313,9 @@ func secondsSince(t time.Time) float64 {
 	return max(time.Since(t).Seconds(), 0)
 }
 
-func countsByService(summaries []wire.DisabledOperations) map[string]int {
+func countsByService(all []problem.Problem, kind problem.Kind) map[string]int {
 	counts := map[string]int{}
-	for _, s := range summaries {
+	for _, s := range problem.OfKind(all, kind) {
 		counts[s.Service] = s.Count
 	}
 	return counts

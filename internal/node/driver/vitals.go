@@ -54,13 +54,9 @@ func (d *Driver) AddVitals(v *wire.Vitals) {
 	v.History = d.archiveStatus()
 	swept := d.SweepReport()
 	v.Orphans, v.OrphanCounts, v.SweepErrors = swept.Orphans, swept.Counts, swept.Errors
-	v.DisabledOperations, v.UnsafeOperations = d.withFailingOperations(swept.Disabled), swept.Unsafe
-	v.ExposedOperations, v.Incidents, v.OverdueHolds = swept.Exposed, swept.Incidents, swept.OverdueHolds
-	v.RowlessHolds = swept.RowlessHolds
-	v.StarvedChecks, v.CleanupErrors = swept.Starved, swept.CleanupErrors
+	v.Problems, v.StarvedChecks, v.CleanupErrors = d.problems(swept.Problems), swept.Starved, swept.CleanupErrors
 	v.DatabaseProblems, v.VerifyErrors = d.verifier.Report()
-	v.UnusableOperations, v.DifferentStatements = d.fileProblems()
-	v.LocalCommitsOff, v.OversizedPools = d.localCommitsOff(), d.oversizedPools()
+	v.OversizedPools = d.oversizedPools()
 	if q, ok := d.caller.(queueReporter); ok {
 		v.Queueing = q.Queueing(wire.RecentWindow)
 	}

@@ -3,12 +3,12 @@ package findings
 import (
 	"fmt"
 
-	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/protocol/problem"
 )
 
 // operationsExposed reports the declared changes that their database does not fully protect.
 func (s *Snapshot) operationsExposed() (all []Finding) {
-	for _, e := range s.listedByServices(func(v *wire.Vitals) []wire.DisabledOperations { return v.ExposedOperations }) {
+	for _, e := range s.problems(problem.ExposedOperations) {
 		all = append(all, Finding{
 			Kind: OperationExposed, Severity: Notice, Subject: e.Service, LastError: e.Error,
 			Cause:    fmt.Sprintf("%s has %s that its database does not fully protect", e.Service, count(e.Count, "operation")),
@@ -23,7 +23,7 @@ func (s *Snapshot) operationsExposed() (all []Finding) {
 // rowsDisturbed reports the transactions whose rows another writer changed before they ended, or whose free stopped short.
 // An agent lists the expiries that stopped short as one more entry.
 func (s *Snapshot) rowsDisturbed() (all []Finding) {
-	for _, i := range s.listedByServices(func(v *wire.Vitals) []wire.DisabledOperations { return v.Incidents }) {
+	for _, i := range s.problems(problem.Incidents) {
 		all = append(all, Finding{
 			Kind: RowDisturbed, Severity: Warning, Subject: i.Service, LastError: i.Error,
 			Cause:       fmt.Sprintf("%s has found an unexpected value in a row", i.Service),

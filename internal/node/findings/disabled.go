@@ -5,27 +5,28 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/assent-tx/assent/internal/protocol/problem"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// listedByServices returns one kind of summary of each service's listing, sorted by service. Two nodes may report the
-// same service during a change of leader.
-func (s *Snapshot) listedByServices(of func(*wire.Vitals) []wire.DisabledOperations) (summaries []wire.DisabledOperations) {
-	byService := map[string]wire.DisabledOperations{}
+// problems returns the problems of one kind, sorted by service. It keeps one for each service, because two nodes may
+// report the same service during a change of leader.
+func (s *Snapshot) problems(kind problem.Kind) (all []problem.Problem) {
+	byService := map[string]problem.Problem{}
 	for i := range s.Vitals {
-		for _, d := range of(&s.Vitals[i]) {
-			byService[d.Service] = d
+		for _, p := range problem.OfKind(s.Vitals[i].Problems, kind) {
+			byService[p.Service] = p
 		}
 	}
 	for _, service := range slices.Sorted(maps.Keys(byService)) {
-		summaries = append(summaries, byService[service])
+		all = append(all, byService[service])
 	}
-	return summaries
+	return all
 }
 
 // operationsDisabled reports the operations that services name in their listings, or instances in response to probes.
 func (s *Snapshot) operationsDisabled() (all []Finding) {
-	for _, d := range s.listedByServices(func(v *wire.Vitals) []wire.DisabledOperations { return v.DisabledOperations }) {
+	for _, d := range s.problems(problem.DisabledOperations) {
 		service := d.Service
 		cause, where := fmt.Sprintf("%s has disabled %s", service, count(d.Count, "operation")), ""
 		if d.Instance != "" {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/failure"
+	"github.com/assent-tx/assent/internal/protocol/problem"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/test/support/bubble"
 )
@@ -347,40 +348,40 @@ var cases = []struct {
 	}},
 	{"operations are disabled", "warning operation_disabled a", "Transactions that use audit and report abort.", func(w *world) {
 		for i := range 2 { // the lead has just moved
-			w.vitals[i].DisabledOperations = []wire.DisabledOperations{{Service: "a", Count: 2, Names: []string{"audit", "report"}, Error: "line 3"}}
+			w.vitals[i].Problems = []problem.Problem{{Kind: problem.DisabledOperations, Service: "a", Count: 2, Names: []string{"audit", "report"}, Error: "line 3"}}
 		}
 	}},
 	{"an agent refuses SQL", "warning operation_disabled a", "Restart each agent with --allow-sql", func(w *world) {
-		w.vitals[0].DisabledOperations = []wire.DisabledOperations{{Service: "a", Count: 1, Names: []string{wire.ClientSQL}}}
+		w.vitals[0].Problems = []problem.Problem{{Kind: problem.DisabledOperations, Service: "a", Count: 1, Names: []string{wire.ClientSQL}}}
 	}},
 	{"an operation is unsafe", "warning operation_unsafe a", "Transactions that use debit may take effect only in part", func(w *world) {
-		w.vitals[0].UnsafeOperations = []wire.DisabledOperations{{Service: "a", Count: 1, Names: []string{"debit"}, Error: "line 3"}}
+		w.vitals[0].Problems = []problem.Problem{{Kind: problem.UnsafeOperations, Service: "a", Count: 1, Names: []string{"debit"}, Error: "line 3"}}
 	}},
 	{"an operation is exposed", "notice operation_exposed a", "Transactions that use debit work", func(w *world) {
-		w.vitals[0].ExposedOperations = []wire.DisabledOperations{{Service: "a", Count: 1, Names: []string{"debit"}, Error: "line 3"}}
+		w.vitals[0].Problems = []problem.Problem{{Kind: problem.ExposedOperations, Service: "a", Count: 1, Names: []string{"debit"}, Error: "line 3"}}
 	}},
 	{"a row was disturbed", "warning row_disturbed a", "may not match the outcome of t1", func(w *world) {
-		w.vitals[0].Incidents = []wire.DisabledOperations{{Service: "a", Count: 1, Names: []string{"t1"}, Error: "it committed"}}
+		w.vitals[0].Problems = []problem.Problem{{Kind: problem.Incidents, Service: "a", Count: 1, Names: []string{"t1"}, Error: "it committed"}}
 	}},
 	{"a disturbed row has a remedy", "warning row_disturbed a", "A row is still wrong", func(w *world) {
-		w.vitals[0].Incidents = []wire.DisabledOperations{{Service: "a", Count: 1, Names: []string{"t1"}}}
+		w.vitals[0].Problems = []problem.Problem{{Kind: problem.Incidents, Service: "a", Count: 1, Names: []string{"t1"}}}
 	}},
 	{"a hold is overdue", "warning hold_overdue a", "What they hold of item.stock", func(w *world) {
-		w.vitals[0].OverdueHolds = []wire.DisabledOperations{{Service: "a", Count: 1, Names: []string{"item.stock"}, Error: "permission denied"}}
+		w.vitals[0].Problems = []problem.Problem{{Kind: problem.OverdueHolds, Service: "a", Count: 1, Names: []string{"item.stock"}, Error: "permission denied"}}
 	}},
 	{"a held row is missing", "notice hold_row_missing a", "holds of item.stock", func(w *world) {
-		w.vitals[0].RowlessHolds = []wire.DisabledOperations{{Service: "a", Count: 1, Names: []string{"item.stock"}, Error: "item.stock has 1"}}
+		w.vitals[0].Problems = []problem.Problem{{Kind: problem.RowlessHolds, Service: "a", Count: 1, Names: []string{"item.stock"}, Error: "item.stock has 1"}}
 	}},
 	{"checks starve behind a pooler", "warning check_starved a", "can fill the pool", func(w *world) {
 		w.vitals[0].StarvedChecks = []string{"a"}
 	}},
 	{"local commits are off at one agent", "warning local_commits_off a", "other than one", func(w *world) {
 		w.a.Instances = []wire.Instance{{Name: "one"}, {Name: "two"}}
-		w.vitals[0].LocalCommitsOff = []wire.DisabledOperations{{Service: "a", Count: 1, Names: []string{"one"}}}
+		w.vitals[0].Problems = []problem.Problem{{Kind: problem.LocalCommitsOff, Service: "a", Count: 1, Names: []string{"one"}}}
 	}},
 	{"local commits are off at every agent", "critical local_commits_off a", "--no-local-commits", func(w *world) {
 		w.a.Instances = []wire.Instance{{Name: "one"}, {Name: "stopped", Health: wire.InstanceHealth{Confirmed: true}}}
-		w.vitals[0].LocalCommitsOff = []wire.DisabledOperations{{Service: "a", Count: 1, Names: []string{"one"}}}
+		w.vitals[0].Problems = []problem.Problem{{Kind: problem.LocalCommitsOff, Service: "a", Count: 1, Names: []string{"one"}}}
 	}},
 	{"pools exceed the server's limit", "notice pools_oversized a", "max_connections to 140,", func(w *world) {
 		w.vitals[0].OversizedPools = []wire.ServerPools{{Services: []string{"a", "b"}, Pools: 4, Connections: 128, Limit: 100}}
@@ -513,10 +514,10 @@ var cases = []struct {
 		w.vitals[1].Unusable = []wire.UnusableFile{{Flag: "--identities", Why: "line 3"}}
 	}},
 	{"unusable operations file", "warning file_unusable a", "pod-2 may fail to restart", func(w *world) {
-		w.vitals[0].UnusableOperations = []wire.DisabledOperations{{Service: "a", Count: 1, Names: []string{"pod-2"}, Error: "line 3"}}
+		w.vitals[0].Problems = []problem.Problem{{Kind: problem.UnusableFile, Service: "a", Count: 1, Names: []string{"pod-2"}, Error: "line 3"}}
 	}},
 	{"a canary", "notice operations_pending a", "pod-1 and pod-2 differ", func(w *world) {
-		w.vitals[0].DifferentStatements = []wire.DisabledOperations{{Service: "a", Count: 2, Names: []string{"pod-1", "pod-2"}}}
+		w.vitals[0].Problems = []problem.Problem{{Kind: problem.DifferentStatements, Service: "a", Count: 2, Names: []string{"pod-1", "pod-2"}}}
 	}},
 	{"one directory is gone", "critical file_unusable n2", "assent cluster remove n2", func(w *world) { w.vitals[1].DirectoryGone = true }},
 	{"the only directory is gone", "critical file_unusable n1", "assent backup --out FILE", func(w *world) {
@@ -676,7 +677,7 @@ func TestRedactedFindingsOmitServiceErrorText(t *testing.T) {
 	w.failingMessages(time.Hour, "secret")
 	w.failingInstance(time.Hour, "secret")
 	w.a.Health.Recent = wire.RecentCalls{FailedPrepares: 10, PrepareError: "secret"}
-	w.vitals[0].UnusableOperations = []wire.DisabledOperations{{Service: "a", Count: 1, Names: []string{"pod-2"}, Error: "secret"}}
+	w.vitals[0].Problems = []problem.Problem{{Kind: problem.UnusableFile, Service: "a", Count: 1, Names: []string{"pod-2"}, Error: "secret"}}
 	w.vitals[0].SweepErrors = []wire.SweepError{{Service: "b", Error: "secret"}}
 	w.vitals[0].OrphanCounts, w.vitals[0].Orphans = map[string]int{"a": 1}, []wire.Orphan{{Service: "a", Cause: wire.OrphanRollbackFailed, Error: "secret"}}
 	s := NewCache(w).Get()

@@ -1,10 +1,10 @@
 package findings
 
-import "github.com/assent-tx/assent/internal/protocol/wire"
+import "github.com/assent-tx/assent/internal/protocol/problem"
 
 // holdsOverdue reports the services whose agents have not returned expired holds.
 func (s *Snapshot) holdsOverdue() (all []Finding) {
-	for _, o := range s.listedByServices(func(v *wire.Vitals) []wire.DisabledOperations { return v.OverdueHolds }) {
+	for _, o := range s.problems(problem.OverdueHolds) {
 		all = append(all, Finding{
 			Kind: HoldOverdue, Severity: Warning, Subject: o.Service, LastError: o.Error,
 			Cause:       o.Service + " has holds that have not been returned in time, or cannot be",
@@ -31,7 +31,7 @@ func (s *Snapshot) holdsOverdue() (all []Finding) {
 
 // holdsRowless reports expired holds whose rows are missing. That is only a notice, because staff delete products that are in carts.
 func (s *Snapshot) holdsRowless() (all []Finding) {
-	for _, r := range s.listedByServices(func(v *wire.Vitals) []wire.DisabledOperations { return v.RowlessHolds }) {
+	for _, r := range s.problems(problem.RowlessHolds) {
 		all = append(all, Finding{
 			Kind: HoldRowMissing, Severity: Notice, Subject: r.Service, LastError: r.Error,
 			Cause:       r.Service + " has expired holds whose rows are missing",

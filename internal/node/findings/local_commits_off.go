@@ -3,12 +3,13 @@ package findings
 import (
 	"slices"
 
+	"github.com/assent-tx/assent/internal/protocol/problem"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 // localCommitsOff reports the agents that cannot check local commits, although their database has had some.
 func (s *Snapshot) localCommitsOff() (all []Finding) {
-	for _, off := range s.listedByServices(func(v *wire.Vitals) []wire.DisabledOperations { return v.LocalCommitsOff }) {
+	for _, off := range s.problems(problem.LocalCommitsOff) {
 		f := Finding{
 			Kind: LocalCommitsOff, Severity: Warning, Subject: off.Service, LastError: off.Error, Outlook: needsOperator,
 			Cause: "Local commits are off at " + count(off.Count, "instance") + " of " + off.Service + ", whose database has had some",

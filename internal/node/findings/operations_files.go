@@ -4,12 +4,13 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/assent-tx/assent/internal/protocol/problem"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 // operationsFiles reports what agents say about their operations files.
 func (s *Snapshot) operationsFiles() (all []Finding) {
-	for _, u := range s.listedByServices(func(v *wire.Vitals) []wire.DisabledOperations { return v.UnusableOperations }) {
+	for _, u := range s.problems(problem.UnusableFile) {
 		all = append(all, Finding{
 			Kind: FileUnusable, Severity: Warning, Subject: u.Service, LastError: u.Error, Outlook: needsOperator,
 			Cause:       fmt.Sprintf("%s of %s cannot load the operations file", count(u.Count, "instance"), u.Service),
@@ -21,7 +22,7 @@ func (s *Snapshot) operationsFiles() (all []Finding) {
 			},
 		})
 	}
-	for _, d := range s.listedByServices(func(v *wire.Vitals) []wire.DisabledOperations { return v.DifferentStatements }) {
+	for _, d := range s.problems(problem.DifferentStatements) {
 		at := slices.IndexFunc(s.Services, func(v wire.Service) bool { return v.Name == d.Service })
 		if at >= 0 && len(s.operationsPending(&s.Services[at])) > 0 { // that has the same kind and subject
 			continue

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/assent-tx/assent/internal/protocol/problem"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -52,7 +53,7 @@ func settledReservationRemedies(service string) []Remedy {
 
 // operationsUnsafe reports the mistakes in agents' operations files that can lose data.
 func (s *Snapshot) operationsUnsafe() (all []Finding) {
-	for _, u := range s.listedByServices(func(v *wire.Vitals) []wire.DisabledOperations { return v.UnsafeOperations }) {
+	for _, u := range s.problems(problem.UnsafeOperations) {
 		service := u.Service
 		all = append(all, Finding{
 			Kind: OperationUnsafe, Severity: Warning, Subject: service, LastError: u.Error,

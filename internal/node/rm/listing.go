@@ -6,6 +6,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/protocol/cleanup"
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
+	"github.com/assent-tx/assent/internal/protocol/problem"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
@@ -18,18 +19,7 @@ type Listing struct {
 	Next     string // Call.After for the next page; empty on the last page
 	Verify   bool   // the service supports Call.Verify
 
-	// Disabled has the cause for each operation that the service cannot run. Its text is not sanitized.
-	Disabled map[string]string
-	// Unsafe likewise has a warning for each operation that can lose data.
-	Unsafe map[string]string
-	// Exposed likewise has a notice for each operation that its database does not fully protect.
-	Exposed map[string]string
-	// Incidents likewise describes, for each of some transactions, how another writer has changed its undecided rows.
-	Incidents map[string]string
-	// OverdueHolds likewise describes, for each column, the holds that have not been returned in time.
-	OverdueHolds map[string]string
-	// RowlessHolds likewise describes the expired holds whose rows are missing.
-	RowlessHolds map[string]string
+	Problems problem.Listed
 	// ChecksStarved means that a check of a local commit has recently got no connection from a pooler.
 	ChecksStarved bool
 	// Cleanup is set if the service fails to delete old records. Its text is not sanitized.

@@ -108,15 +108,7 @@ func (c *caller) redactedText(service, text string) string {
 }
 
 func (c *caller) redactedService(s wire.Service) wire.Service {
-	s.Health.LastError = c.redactedText(s.Name, s.Health.LastError)
-	s.Health.MessageError = c.redactedText(s.Name, s.Health.MessageError)
-	s.Health.Recent.PrepareError = c.redactedText(s.Name, s.Health.Recent.PrepareError)
-	s.Health.Recent.Conflicts.Error = c.redactedText(s.Name, s.Health.Recent.Conflicts.Error)
-	s.Instances = each(s.Instances, func(v wire.Instance) wire.Instance {
-		v.Health.LastError = c.redactedText(s.Name, v.Health.LastError)
-		v.FileError = c.redactedText(s.Name, v.FileError)
-		return v
-	})
+	s.Redact(c.redactedText)
 	if !c.Covers(access.Register, s.Name) { // a service compares the stored URLs with its own, so it needs them whole
 		s = withMaskedURLs(s)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/schedule"
 	"github.com/assent-tx/assent/internal/protocol/backoff"
+	"github.com/assent-tx/assent/internal/protocol/problem"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -47,10 +48,9 @@ type entry struct {
 	count   int // all orphans, including those that were not kept
 	failure wire.SweepError
 
-	disabled, unsafe, exposed, incidents wire.DisabledOperations // as of the latest listing
-	overdue, rowless                     wire.DisabledOperations // likewise
-	starved                              bool                    // likewise
-	cleanup                              wire.SweepError         // likewise
+	problems []problem.Problem // as of the latest listing
+	starved  bool              // likewise
+	cleanup  wire.SweepError   // likewise
 }
 
 // New returns a Sweeper for the cluster with the given id.
@@ -131,7 +131,7 @@ func (s *Sweeper) finish(e *entry, orphans []wire.Orphan, complete bool, err err
 	transient := func(o wire.Orphan) bool {
 		return o.Error != "" || o.Cause == wire.OrphanOtherService || o.Cause == wire.OrphanMarkOpen || o.Cause == wire.OrphanUnrecorded
 	}
-	if err != nil || e.disabled.Count+e.unsafe.Count > 0 || slices.ContainsFunc(orphans, transient) {
+	if err != nil || slices.ContainsFunc(e.problems, isUrgent) || slices.ContainsFunc(orphans, transient) {
 		e.backoff = backoff.Of(firstBackoff, interval).Next(e.backoff)
 	} else {
 		e.backoff = 0
@@ -145,12 +145,9 @@ type Report struct {
 	Counts  map[string]int // total number of orphans, by service
 	Errors  []wire.SweepError
 
-	Disabled, Unsafe   []wire.DisabledOperations
-	Exposed, Incidents []wire.DisabledOperations
-	OverdueHolds       []wire.DisabledOperations
-	RowlessHolds       []wire.DisabledOperations
-	Starved            []string // the services whose checks get no connection from a pooler
-	CleanupErrors      []wire.SweepError
+	Problems      []problem.Problem
+	Starved       []string // the services whose checks get no connection from a pooler
+	CleanupErrors []wire.SweepError
 }
 
 // Report returns the current findings. It does not wait for a sweep.
@@ -159,8 +156,7 @@ func (s *Sweeper) Report() Report {
 	defer s.mu.Unlock()
 	var withProblems []*entry
 	for _, e := range s.services {
-		listed := e.disabled.Count + e.unsafe.Count + e.exposed.Count + e.incidents.Count + e.overdue.Count + e.rowless.Count
-		if e.count > 0 || e.failure.Error != "" || listed > 0 || e.starved || e.cleanup.Service != "" {
+		if e.count > 0 || e.failure.Error != "" || len(e.problems) > 0 || e.starved || e.cleanup.Service != "" {
 			withProblems = append(withProblems, e)
 		}
 	}
@@ -171,10 +167,7 @@ func (s *Sweeper) Report() Report {
 		if e.failure.Error != "" && len(r.Errors) < maxReported {
 			r.Errors = append(r.Errors, e.failure)
 		}
-		r.Disabled, r.Unsafe = withSummary(r.Disabled, e.disabled), withSummary(r.Unsafe, e.unsafe)
-		r.Exposed, r.Incidents = withSummary(r.Exposed, e.exposed), withSummary(r.Incidents, e.incidents)
-		r.OverdueHolds = withSummary(r.OverdueHolds, e.overdue)
-		r.RowlessHolds = withSummary(r.RowlessHolds, e.rowless)
+		r.Problems = append(r.Problems, e.problems...)
 		if e.starved && len(r.Starved) < maxReported {
 			r.Starved = append(r.Starved, e.service.Name)
 		}

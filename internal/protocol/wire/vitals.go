@@ -1,6 +1,10 @@
 package wire
 
-import "time"
+import (
+	"time"
+
+	"github.com/assent-tx/assent/internal/protocol/problem"
+)
 
 // RecentWindow is the period that the counts in Vitals cover. The actual window is between five sixths of it
 // and all of it.
@@ -66,20 +70,10 @@ type Vitals struct {
 	DatabaseProblems []DatabaseProblem `json:"DatabaseProblems,omitzero"`
 	VerifyErrors     []SweepError      `json:"VerifyErrors,omitzero"`
 
-	DisabledOperations []DisabledOperations `json:"DisabledOperations,omitzero"` // also from the sweep
-	UnsafeOperations   []DisabledOperations `json:"UnsafeOperations,omitzero"`   // these run, but can lose data
-	ExposedOperations  []DisabledOperations `json:"ExposedOperations,omitzero"`  // their database does not fully protect these
-	Incidents          []DisabledOperations `json:"Incidents,omitzero"`          // the names are ids of transactions
-	OverdueHolds       []DisabledOperations `json:"OverdueHolds,omitzero"`       // the names are columns
-	RowlessHolds       []DisabledOperations `json:"RowlessHolds,omitzero"`       // likewise
-	StarvedChecks      []string             `json:"StarvedChecks,omitzero"`      // services whose checks get no connection from a pooler
-	CleanupErrors      []SweepError         `json:"CleanupErrors,omitzero"`      // services that fail to delete old records
-
-	// The leader of shard 0 also learns about the operations files of agents. The names are instances.
-	UnusableOperations  []DisabledOperations `json:"UnusableOperations,omitzero"`  // they cannot load their file
-	DifferentStatements []DisabledOperations `json:"DifferentStatements,omitzero"` // one for each version of the statements
-
-	LocalCommitsOff []DisabledOperations `json:"LocalCommitsOff,omitzero"` // likewise; they cannot check the marks that they have had
+	// The leader of shard 0 also collects the warnings of agents, from the sweep and from probes.
+	Problems      []problem.Problem `json:"Problems,omitzero"`      // capped for each kind
+	StarvedChecks []string          `json:"StarvedChecks,omitzero"` // services whose checks get no connection from a pooler
+	CleanupErrors []SweepError      `json:"CleanupErrors,omitzero"` // services that fail to delete old records
 
 	OversizedPools []ServerPools `json:"OversizedPools,omitzero"` // likewise; they exceed their server's limit
 
@@ -144,16 +138,6 @@ const (
 // ClientSQL is the name under which an SQL agent without --allow-sql lists the SQL that it has refused. No declared
 // operation can have this name.
 const ClientSQL = "client SQL"
-
-// DisabledOperations are the declared operations that a service reports it cannot run.
-type DisabledOperations struct {
-	Service string   `json:"Service"`
-	Count   int      `json:"Count"`
-	Names   []string `json:"Names"` // the first few, in order
-	Error   string   `json:"Error"` // the cause for the first
-
-	Instance string `json:"Instance,omitzero"` // set if this comes from a probe of one instance
-}
 
 // AgentDown is an agent inside a node that has not started and registered.
 type AgentDown struct {

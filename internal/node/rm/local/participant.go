@@ -16,6 +16,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/cleanup"
 	"github.com/assent-tx/assent/internal/protocol/evidence"
 	"github.com/assent-tx/assent/internal/protocol/failure"
+	"github.com/assent-tx/assent/internal/protocol/problem"
 	"github.com/assent-tx/assent/internal/protocol/refusal"
 	"github.com/assent-tx/assent/internal/sdk/agentlink"
 	"github.com/assent-tx/assent/participant"
@@ -178,26 +179,8 @@ func (p *Participant) list(ctx context.Context, after string) rm.Result {
 	if err != nil {
 		return p.failed(&participant.Call{Phase: participant.Phase(rm.List.String())}, err)
 	}
-	l := &rm.Listing{Cleanup: cleanup.Of(p.resource)}
+	l := &rm.Listing{Problems: problem.Of(p.resource), Cleanup: cleanup.Of(p.resource)}
 	l.Verify = evidence.Of(p.resource) != nil
-	if r, has := p.resource.(interface{ DisabledOperations() map[string]string }); has {
-		l.Disabled = r.DisabledOperations()
-	}
-	if r, has := p.resource.(interface{ UnsafeOperations() map[string]string }); has {
-		l.Unsafe = r.UnsafeOperations()
-	}
-	if r, has := p.resource.(interface{ ExposedOperations() map[string]string }); has {
-		l.Exposed = r.ExposedOperations()
-	}
-	if r, has := p.resource.(interface{ Incidents() map[string]string }); has {
-		l.Incidents = r.Incidents()
-	}
-	if r, has := p.resource.(interface{ OverdueHolds() map[string]string }); has {
-		l.OverdueHolds = r.OverdueHolds()
-	}
-	if r, has := p.resource.(interface{ RowlessHolds() map[string]string }); has {
-		l.RowlessHolds = r.RowlessHolds()
-	}
 	if r, has := p.resource.(interface{ ChecksStarved() bool }); has {
 		l.ChecksStarved = r.ChecksStarved()
 	}

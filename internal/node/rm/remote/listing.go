@@ -9,6 +9,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/cleanup"
+	"github.com/assent-tx/assent/internal/protocol/problem"
 )
 
 const maxPageTokenBytes = 1024
@@ -42,15 +43,10 @@ func decodeListing(c *rm.Call, status int, body []byte) rm.Result {
 		Branches json.RawMessage `json:"branches"`
 		Next     string          `json:"next"`
 
-		Disabled  map[string]string `json:"disabled_operations"`
-		Unsafe    map[string]string `json:"unsafe_operations"`
-		Exposed   map[string]string `json:"exposed_operations"`
-		Incidents map[string]string `json:"incidents"`
-		Overdue   map[string]string `json:"overdue_holds"`
-		Rowless   map[string]string `json:"rowless_holds"`
-		Starved   bool              `json:"checks_starved"`
-		Verify    bool              `json:"verify"`
-		Cleanup   cleanup.Failure   `json:"cleanup_failure"`
+		problem.Listed
+		Starved bool            `json:"checks_starved"`
+		Verify  bool            `json:"verify"`
+		Cleanup cleanup.Failure `json:"cleanup_failure"`
 	}
 	var branches []struct {
 		Transaction string `json:"transaction"`
@@ -70,9 +66,7 @@ func decodeListing(c *rm.Call, status int, body []byte) rm.Result {
 	case page.Identity != "" && c.Identity != "" && page.Identity != c.Identity:
 		return indefinite("http.in_doubt lists the branches of a database other than the registered one", nil)
 	}
-	l := &rm.Listing{Next: page.Next, Disabled: page.Disabled, Unsafe: page.Unsafe, ChecksStarved: page.Starved, Verify: page.Verify}
-	l.Cleanup, l.Exposed, l.Incidents, l.OverdueHolds = page.Cleanup, page.Exposed, page.Incidents, page.Overdue
-	l.RowlessHolds = page.Rowless
+	l := &rm.Listing{Next: page.Next, Verify: page.Verify, Problems: page.Listed, ChecksStarved: page.Starved, Cleanup: page.Cleanup}
 	for _, b := range branches {
 		if err := l.Add(b.Transaction, b.Branch, b.Cluster, b.SinceMs, b.AgeMs, b.HoldsLocks, b.DecidedBy); err != nil {
 			return indefinite("invalid listing from http.in_doubt: "+err.Error(), nil)

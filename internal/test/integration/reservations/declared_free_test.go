@@ -79,8 +79,8 @@ func freeStopsShort(t *testing.T, d *database) {
 	d.exec("DELETE FROM " + d.holdTable())
 	in.commits(onShelf("cancel", "a", 5))
 	d.expectShelf(0)
-	poller.Await(t, "three incidents are listed", func() bool { return len(in.listing().Incidents()) == 3 })
-	if got := in.listing().Incidents()[short.Transaction]; !strings.Contains(got, "freed less than its amount, because shelf.amount with name = a") {
+	poller.Await(t, "three incidents are listed", func() bool { return len(in.listing().Incidents) == 3 })
+	if got := in.listing().Incidents[short.Transaction]; !strings.Contains(got, "freed less than its amount, because shelf.amount with name = a") {
 		t.Errorf("the incident is %q", got)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/assent-tx/assent/internal/protocol/problem"
 	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
@@ -50,14 +51,8 @@ func (d *database) incidentTable() string {
 	return d.either("assent_change.incident", "assent_v1_incident")
 }
 
-// listing is what an agent adds to its list of prepared branches.
-type listing interface {
-	DisabledOperations() map[string]string
-	ExposedOperations() map[string]string
-	Incidents() map[string]string
-}
-
-func (in *instance) listing() listing { return in.Resource.(listing) }
+// listing returns what an agent adds to its list of prepared branches.
+func (in *instance) listing() problem.Listed { return in.Resource.(problem.Lister).Problems() }
 
 func conditions(_ *testing.T, d *database) {
 	d.exec("CREATE TABLE coupon (id int PRIMARY KEY, n int NOT NULL, tenant int, status varchar(9), until_ timestamp NULL, since date)",
@@ -242,7 +237,7 @@ operations:
 		call := in.accepts(c.payloads...)
 		d.exec(c.outside)
 		c.end(call)
-		if got := in.listing().Incidents()[call.Transaction]; !strings.Contains(got, c.incident) || c.incident == "" && got != "" {
+		if got := in.listing().Incidents[call.Transaction]; !strings.Contains(got, c.incident) || c.incident == "" && got != "" {
 			t.Errorf("%s beside %s: the incident is %q, want %q", c.payloads, c.outside, got, c.incident)
 		}
 		d.expect("SELECT (SELECT count(*) FROM purse) + (SELECT count(*) FROM card)", c.rows)
@@ -250,7 +245,7 @@ operations:
 	}
 	d.expect("SELECT count(*) FROM "+d.factTable(), "0")
 	d.exec("DELETE FROM " + d.incidentTable())
-	poller.Await(t, "the incidents are gone", func() bool { return len(in.listing().Incidents()) == 0 })
+	poller.Await(t, "the incidents are gone", func() bool { return len(in.listing().Incidents) == 0 })
 
 	inOnePhase := prepare(book, issue)
 	inOnePhase.OnePhase = true
@@ -278,12 +273,12 @@ func roleWithoutFactsKeepsWorking(t *testing.T, d *database) {
 	}
 	in := d.start(file)
 	open := in.accepts(pay)
-	if notice := in.listing().ExposedOperations()["pay"]; !strings.Contains(notice, "cannot notice") {
+	if notice := in.listing().ExposedOperations["pay"]; !strings.Contains(notice, "cannot notice") {
 		t.Errorf("the notice is %q", notice)
 	}
 	admin.start(file).stop()
 	grant(d.factTable(), d.incidentTable())
-	poller.Await(t, "the notice is gone", func() bool { return len(in.listing().ExposedOperations()) == 0 })
+	poller.Await(t, "the notice is gone", func() bool { return len(in.listing().ExposedOperations) == 0 })
 	in.rollBack(open)
 	in.commit(in.accepts(pay))
 	d.expect("SELECT cents FROM wallet", "70")
@@ -413,7 +408,7 @@ func unfitPrimaryKeyIsReported(t *testing.T, d *database) {
 		t.Errorf("got %q, %q and %q; want only a note about pay", report.Problems, report.Warnings, report.Notes)
 	}
 	in := d.start(file)
-	if notices := in.listing().ExposedOperations(); len(notices) != 1 || !strings.Contains(notices["pay"], want) {
+	if notices := in.listing().ExposedOperations; len(notices) != 1 || !strings.Contains(notices["pay"], want) {
 		t.Errorf("the notices are %q", notices)
 	}
 	in.rollBack(in.accepts(`{"op":"pay","handle":7,"amount":30}`))
@@ -458,7 +453,7 @@ func keyTypeWithoutUsage(t *testing.T, d *database) {
 	in := d.start(file)
 	in.rollBack(in.accepts(`{"op":"pay","handle":7,"amount":30}`))
 	d.expect("SELECT cents FROM wallet", "100")
-	if notice := in.listing().ExposedOperations()["pay"]; !strings.Contains(notice, "USAGE") {
+	if notice := in.listing().ExposedOperations["pay"]; !strings.Contains(notice, "USAGE") {
 		t.Errorf("the notice is %q", notice)
 	}
 }
@@ -485,8 +480,8 @@ operations:
   e: {insert: offer, values: [id, n]}
 `
 	report, in := d.check(file), d.start(file)
-	if len(report.Problems) > 0 || len(report.Warnings) != 3 || len(in.listing().ExposedOperations()) != 3 {
-		t.Fatalf("got %q, %q and %q; want warnings about a, b and c", report.Problems, report.Warnings, in.listing().ExposedOperations())
+	if len(report.Problems) > 0 || len(report.Warnings) != 3 || len(in.listing().ExposedOperations) != 3 {
+		t.Fatalf("got %q, %q and %q; want warnings about a, b and c", report.Problems, report.Warnings, in.listing().ExposedOperations)
 	}
 	for i, want := range []string{"ticket is UNLOGGED", "constraint current depends", "constraint known depends"} {
 		if !strings.Contains(report.Warnings[i], want) {
@@ -500,7 +495,7 @@ func publicationGetsNoNewTable(t *testing.T, d *database) {
 	d.exec("CREATE PUBLICATION reports FOR ALL TABLES")
 	in := d.start("operations: {hold: {claim: account.held, by: id, from: 0}}")
 	d.expect("SELECT count(*) FROM pg_namespace WHERE nspname = 'assent_change'", "0")
-	if notice := in.listing().ExposedOperations()["hold"]; !strings.Contains(notice, "logical replicas") {
+	if notice := in.listing().ExposedOperations["hold"]; !strings.Contains(notice, "logical replicas") {
 		t.Errorf("the notice is %q", notice)
 	}
 }

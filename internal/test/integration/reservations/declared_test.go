@@ -425,7 +425,7 @@ func migrationsDisableOnlyWhatMisfits(t *testing.T, d *database) {
 	in.stop()
 
 	in = d.start(file)
-	disabled := in.Resource.(interface{ DisabledOperations() map[string]string }).DisabledOperations()
+	disabled := in.listing().DisabledOperations
 	if len(disabled) != 2 || !strings.Contains(disabled["debit"], "acknowledge: [audit]") {
 		t.Errorf("disabled: %q, want debit and credit", disabled)
 	}

@@ -31,7 +31,7 @@ func (d *database) expectNoProblem(file string) {
 func (in *instance) awaitShortfall(want string) {
 	in.t.Helper()
 	poller.Await(in.t, "the incident is listed", func() bool {
-		return strings.Contains(in.Resource.(interface{ Incidents() map[string]string }).Incidents()["holds"], want)
+		return strings.Contains(in.listing().Incidents["holds"], want)
 	})
 }
 

@@ -148,7 +148,7 @@ func (in *instance) awaitGauge(name string, want float64) {
 }
 
 func (in *instance) overdue() string {
-	return fmt.Sprint(in.Resource.(interface{ OverdueHolds() map[string]string }).OverdueHolds())
+	return fmt.Sprint(in.listing().OverdueHolds)
 }
 
 func holdsOfAnAmount(t *testing.T, d *database) {
@@ -461,7 +461,7 @@ func holdsWaitForMissingRow(t *testing.T, d *database) {
 	d.exec("DELETE FROM item WHERE id = 1")
 	d.exec(fmt.Sprintf("UPDATE %s SET expires_at = %s, due_at = %s", d.holdTable(), d.past(100), d.past(1)))
 	rowless := func() string {
-		return fmt.Sprint(in.Resource.(interface{ RowlessHolds() map[string]string }).RowlessHolds())
+		return fmt.Sprint(in.listing().RowlessHolds)
 	}
 	poller.Await(t, "the hold is listed", func() bool { return strings.Contains(rowless(), "item.stock has 1 expired: the row is missing") })
 	if got := in.overdue(); got != "map[]" {
@@ -505,7 +505,7 @@ func holdsReportHiddenShortfall(t *testing.T, d *database) {
 		d.expect(ofSales, fmt.Sprint(i+1))
 	}
 	poller.Await(t, "the incident is listed", func() bool {
-		listed := in.Resource.(interface{ Incidents() map[string]string }).Incidents()
+		listed := in.listing().Incidents
 		return strings.Contains(fmt.Sprint(listed), "stock.allocated with id = 1 was less than its holds")
 	})
 }
@@ -590,7 +590,7 @@ func holdsAreLimited(t *testing.T, d *database) {
 	in.refuses("invalid_value", `{"op":"redeem.hold","hold":"a","code":"`+strings.Repeat("é", 600)+`"}`)
 	in.commits(buy("hold", "a", 1, 1), buy("hold", "b", 1, 1))
 	in.awaitVote(buy("hold", "c", 1, 1), "--max-holds")
-	if in.listing().DisabledOperations()["buy.hold"] == "" {
+	if in.listing().DisabledOperations["buy.hold"] == "" {
 		t.Error("the agent does not report its limit")
 	}
 	in.commits(buy("keep", "a", 1, 1))
