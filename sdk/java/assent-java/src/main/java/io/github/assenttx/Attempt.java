@@ -162,7 +162,7 @@ final class Attempt {
       LocalWork local = connect(own, options);
       try {
         Dialect dialect = own.database().checkOwnBranch(local);
-        local.enterOwn(dialect, ticket == null ? requestTicket(own, options, dialect) : ticket);
+        local.enterOwn(dialect, ticket == null ? requestTicket(own, options, dialect) : ticket, own.database().routines());
         if (local.hasSnapshot()) {
           snapshot = new Snapshot(own.service(), options.locks);
         }

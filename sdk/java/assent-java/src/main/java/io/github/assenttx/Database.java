@@ -39,6 +39,7 @@ public final class Database implements AutoCloseable {
   /** Null unless the application has chosen a level. */
   private final @Nullable Isolation isolation;
   private final MySqlCheck mySqlCheck = new MySqlCheck();
+  private final Routines routines = new Routines();
   private final Admission admission;
   private volatile @Nullable Reserve reserve;
   private volatile @Nullable Dialect dialect;
@@ -105,6 +106,10 @@ public final class Database implements AutoCloseable {
       local.check(mySqlCheck);
     }
     return server;
+  }
+
+  Routines routines() {
+    return routines;
   }
 
   /** Returns null until {@link #detect} has succeeded. */

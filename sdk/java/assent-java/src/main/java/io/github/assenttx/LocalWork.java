@@ -68,14 +68,14 @@ final class LocalWork implements AutoCloseable {
     check.run(connection, isolation);
   }
 
-  void enterOwn(Dialect dialect, Json ticket) throws SQLException {
+  void enterOwn(Dialect dialect, Json ticket, Routines routines) throws SQLException {
     Database.Isolation level;
     if (dialect == Dialect.POSTGRESQL) {
       level = Sql.isolation(Sql.callAndRead(connection, setLevel(isolation), "transaction_isolation", "enter_own", ticket).setting());
     } else {
       level = Objects.requireNonNullElse(isolation, Database.Isolation.READ_COMMITTED); // MySqlCheck has compared it with the default
       xa = new XaBranch(connection, MultiQueries.areAllowed(source, connection));
-      xa.enter(ticket, Sql.name(level));
+      xa.enter(ticket, Sql.name(level), routines);
     }
     hasSnapshot = level != Database.Isolation.READ_COMMITTED;
   }
@@ -144,6 +144,7 @@ final class LocalWork implements AutoCloseable {
     if (hasSteps) {
       steps.check(xa.stepCount());
     }
+    xa.checkRejected();
     maybePrepared = true;
     xa.prepare();
     releaseIfUnneeded();

@@ -10,6 +10,7 @@ import java.sql.Statement;
 import java.util.HexFormat;
 import java.util.List;
 import javax.sql.DataSource;
+import org.jspecify.annotations.Nullable;
 
 /** An own branch on MySQL. It runs the statements that the agent's procedure returns; see sdk/sql/README.md. */
 final class XaBranch {
@@ -19,6 +20,8 @@ final class XaBranch {
   /** The key of the branch's outcome row, as SQL literals. They spare the round trip that prepares a statement. */
   private String id = "NULL";
   private String number = "NULL";
+  /** See {@link Routines}. Null if no routine can hide an error. */
+  private @Nullable Long rejectedBefore;
   private boolean prepared;
 
   XaBranch(Connection connection, boolean joinsStatements) {
@@ -26,7 +29,8 @@ final class XaBranch {
     this.joinsStatements = joinsStatements;
   }
 
-  void enter(Json ticket, String isolation) throws SQLException {
+  void enter(Json ticket, String isolation, Routines routines) throws SQLException {
+    boolean mayHideErrors = routines.mayHideErrors(connection);
     try (PreparedStatement call = connection.prepareStatement("CALL assent_v1_begin_own(?, ?)")) {
       call.setString(1, ticket.toString());
       call.setString(2, isolation);
@@ -36,6 +40,7 @@ final class XaBranch {
       }
     }
     run("enter");
+    rejectedBefore = mayHideErrors ? Routines.countRejected(connection) : null;
     id = "X'" + HexFormat.of().formatHex(ticket.get("transaction").string().getBytes(StandardCharsets.UTF_8)) + "'";
     number = String.valueOf(Long.parseLong(ticket.get("branch").string()));
   }
@@ -52,6 +57,13 @@ final class XaBranch {
 
   String stepCount() throws SQLException {
     return String.valueOf(Sql.firstValue(connection, "SELECT reason FROM assent_outcome WHERE txn = " + id + " AND branch = " + number));
+  }
+
+  /** Fails if the work may have gone on without a write that a plain transaction would have made. */
+  void checkRejected() throws SQLException {
+    if (rejectedBefore != null) {
+      Routines.checkRejected(connection, rejectedBefore);
+    }
   }
 
   void prepare() throws SQLException {

@@ -21,6 +21,7 @@ import java.sql.SQLException;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.concurrent.FutureTask;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.AfterEach;
@@ -28,6 +29,8 @@ import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.boot.Banner;
 import org.springframework.boot.WebApplicationType;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
@@ -232,6 +235,30 @@ class MySqlIT {
       streaming.query("SELECT 1 UNION SELECT 2", (RowCallbackHandler) row -> assertThrows(AssentException.class, MySqlIT::takeStep));
     }));
     assertEquals(List.of(), written());
+  }
+
+  /** The procedure's handler hides the error of a statement that a plain transaction accepts, and so skips the write after it. */
+  @ParameterizedTest
+  @ValueSource(strings = {"START TRANSACTION", "COMMIT", "ROLLBACK", "TRUNCATE note", "CREATE TEMPORARY TABLE t (n int)", "DO 0"})
+  void procedureCannotHideThatXaRejectsItsStatement(String statement) throws Exception {
+    jdbc.execute("CREATE PROCEDURE pay() BEGIN DECLARE EXIT HANDLER FOR SQLEXCEPTION BEGIN END; " + statement
+        + "; INSERT INTO note VALUES ('paid'); END");
+    try (HikariDataSource pool = DATABASE.pool(4)) { // a new Database has not looked for procedures yet
+      Assent client = coordinator.client().own("shop-db", Database.of(pool).withIsolation(Database.Isolation.READ_COMMITTED)).build();
+      Assent.Task<SQLException> order = tx -> {
+        Postgres.update(tx.db(), "INSERT INTO note VALUES ('ordered')");
+        Postgres.update(tx.db(), "CALL pay()");
+      };
+      if (statement.equals("DO 0")) {
+        client.run(order);
+        Await.equal(Set.of("ordered", "paid"), () -> Set.copyOf(written()));
+      } else {
+        failure(AssentException.class, "which an XA transaction rejects", () -> client.run(order));
+        assertEquals(List.of(), written());
+      }
+    } finally {
+      jdbc.execute("DROP PROCEDURE pay");
+    }
   }
 
   @Test
