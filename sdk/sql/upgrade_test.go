@@ -12,11 +12,11 @@ import (
 	sdksql "github.com/assent-tx/assent/sdk/sql"
 )
 
-// currentRevision is the first release whose functions are today's.
-const currentRevision = "9383e7b8"
+// currentRevision is the first release whose functions are today's. It is empty until there is one.
+const currentRevision = ""
 
 // earlierRevisions has the first release of each earlier revision.
-var earlierRevisions = []string{"d9ccf9b", "8260a213", "693effde", "292c6129", "776d22f6", "260a4211"}
+var earlierRevisions = []string{"d9ccf9b", "8260a213", "693effde", "292c6129", "776d22f6", "260a4211", "9383e7b8"}
 
 const (
 	// definitions describes all routines and who may run them, without their comments.
@@ -37,7 +37,10 @@ func releasedScript(t *testing.T, release string) string {
 
 func TestUpgradeFromReleasesOnPostgreSQL(t *testing.T) {
 	server := pgtest.Start(t)
-	today, latest := newBank(t, server), releasedScript(t, currentRevision)
+	today, latest := newBank(t, server), sdksql.PostgreSQL
+	if currentRevision != "" {
+		latest = releasedScript(t, currentRevision)
+	}
 	today.exec(`CREATE ROLE visitor LOGIN`)
 	wanted, untouched := today.value(definitions), today.value(rowVersions)
 
@@ -82,7 +85,7 @@ func TestUpgradeFromReleasesOnPostgreSQL(t *testing.T) {
 
 // upgradeWithOpenWork replaces outdated functions while branches are at every stage, and then ends those branches.
 func upgradeWithOpenWork(t *testing.T, b *bank) {
-	b.unwatched = true
+	b.unwatched, b.previousSDK = true, true
 	agent, committed := b.agent(), b.committed()
 	prepared, refused, done := newBranch(operation{}), newBranch(operation{Refuse: true}), newBranch(operation{})
 	want(t, b, prepared, "prepare", 200, `"yes"`)
@@ -91,7 +94,7 @@ func upgradeWithOpenWork(t *testing.T, b *bank) {
 	running, work := newBranch(operation{}), b.begin(sql.LevelDefault)
 	testkit.Must(callFunction(t.Context(), work, "enter", running.request("prepare")))
 	ticket := b.newTicket()
-	ownWork := b.mustEnterOwn(ticket)
+	openOwn := b.mustEnterOwn(ticket)
 
 	before := b.value(rowVersions)
 	b.exec(`GRANT CREATE ON SCHEMA assent_v1 TO visitor`)
@@ -101,7 +104,7 @@ func upgradeWithOpenWork(t *testing.T, b *bank) {
 	b.exec(sdksql.PostgreSQL)
 
 	prepare(t, work)
-	prepare(t, ownWork)
+	openOwn.mustPrepare(t)
 	wantVote(t, agent, ticket, "yes")
 	want(t, agent.p.Handler(), ticket, "commit", 200, "committed")
 	for _, c := range []branch{committed, prepared, running} {

@@ -4,6 +4,7 @@ package postgres
 
 import (
 	"fmt"
+	"os/exec"
 	"strings"
 	"testing"
 
@@ -16,7 +17,7 @@ import (
 
 // An agent whose role may not create the schema assent_v1 still starts, because only own branches need that schema.
 func schemaIsOptional(t *testing.T, b *fixture) {
-	const installed = `SELECT to_regproc('assent_v1.enter_own') IS NOT NULL`
+	const installed = `SELECT to_regproc('assent_v1.begin_own') IS NOT NULL`
 	dsn := b.database(t)
 	db := open(t, dsn)
 	mustExec(t, db, `CREATE ROLE limited LOGIN; GRANT ALL ON SCHEMA public TO limited; GRANT ALL ON account TO limited`)
@@ -36,11 +37,11 @@ func schemaIsOptional(t *testing.T, b *fixture) {
 
 // Functions that the role cannot update stop the agent only where applications run own branches.
 func outdatedFunctions(t *testing.T, b *fixture) {
+	const previousRevision = "9383e7b8" // 0.14.0
 	dsn := b.database(t)
 	db := open(t, dsn)
-	mustExec(t, db, sdksql.PostgreSQL)
-	mustExec(t, db, `CREATE ROLE non_owner LOGIN; GRANT ALL ON SCHEMA public TO non_owner; GRANT ALL ON account TO non_owner;
-		DROP FUNCTION assent_v1.cancel_overdue`)
+	mustExec(t, db, string(testkit.Must(exec.CommandContext(t.Context(), "git", "show", previousRevision+":sdk/sql/postgres.sql").Output())))
+	mustExec(t, db, `CREATE ROLE non_owner LOGIN; GRANT ALL ON SCHEMA public TO non_owner; GRANT ALL ON account TO non_owner`)
 	limited := strings.Replace(dsn, "postgres@", "non_owner@", 1)
 	a, c := start(t, limited, nil), prepareCall(newID(), op(take5))
 	c.OnePhase = true

@@ -29,10 +29,13 @@ func TestPostgreSQLGuards(t *testing.T) {
 	e := &engine{kind: "postgres", driver: "pgx", check: localcommit.PostgreSQLCheck, placeholder: "$1", dialect: participant.PostgreSQL(), dsn: pg.DSN}
 	e.admin = e.open(t, pg.DSN("postgres")+"&default_transaction_read_only=off")
 	e.prepareOwn = func(ctx context.Context, t *testing.T, conn *sql.Conn, ticket string) {
-		run(ctx, t, conn, `BEGIN`, `SELECT assent_v1.enter_own('`+ticket+`')`)
-		var prepare string
-		testkit.NoError(t, conn.QueryRowContext(ctx, `SELECT assent_v1.seal(NULL)::json ->> 'prepare'`).Scan(&prepare))
-		run(ctx, t, conn, prepare)
+		const enter = `SELECT assent_v1.begin_own(service, cluster, coalesce(identity, ''), token, transaction, branch, shards, timeout_ms)
+			FROM json_to_record($1::text::json)
+			AS ticket (service text, cluster text, identity text, token text, transaction text, branch bigint, shards bigint, timeout_ms bigint)`
+		run(ctx, t, conn, `BEGIN`)
+		var script string
+		testkit.NoError(t, conn.QueryRowContext(ctx, enter, ticket).Scan(&script))
+		run(ctx, t, conn, script)
 	}
 	newSessions := e.open(t, pg.DSN("postgres")) // one sees a change only after the others were signaled
 	newSessions.SetMaxIdleConns(0)
