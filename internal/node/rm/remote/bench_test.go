@@ -63,7 +63,7 @@ func BenchmarkBareLoop(b *testing.B) {
 	transport := &http.Transport{MaxIdleConnsPerHost: benchCallers}
 	defer transport.CloseIdleConnections()
 	client := &http.Client{Transport: transport}
-	body := appendCall(nil, call(rm.Prepare))
+	body := encode(call(rm.Prepare))
 	b.ReportAllocs()
 	b.ResetTimer()
 	var wg sync.WaitGroup
@@ -89,17 +89,44 @@ func BenchmarkBareLoop(b *testing.B) {
 }
 
 func BenchmarkEncode(b *testing.B) {
-	c := call(rm.Prepare)
-	b.ReportAllocs()
-	for b.Loop() {
-		_ = appendCall(make([]byte, 0, callSize(c)), c)
+	for _, phase := range []rm.Phase{rm.Prepare, rm.Commit} {
+		b.Run(phase.String(), func(b *testing.B) {
+			c := call(phase)
+			c.Forgotten = c.Txn
+			b.ReportAllocs()
+			for b.Loop() {
+				_ = encode(c)
+			}
+		})
 	}
 }
 
 func BenchmarkDecode(b *testing.B) {
-	body := []byte(`{"vote":"yes","results":[{"balance":10}]}`)
+	for _, c := range []struct {
+		name  string
+		phase rm.Phase
+		body  string
+	}{
+		{"vote", rm.Prepare, `{"vote":"yes"}`},
+		{"results", rm.Prepare, `{"vote":"yes","results":[{"balance":10}]}`},
+		{"outcome", rm.Commit, `{"outcome":"committed"}`},
+	} {
+		b.Run(c.name, func(b *testing.B) {
+			read, body := Reading{Phase: c.phase}, []byte(c.body)
+			b.ReportAllocs()
+			for b.Loop() {
+				_ = read.Read(http.StatusOK, body)
+			}
+		})
+	}
+}
+
+func BenchmarkParseBatchLine(b *testing.B) {
+	line := []byte(`{"id":17,"status":200,"body":{"vote":"yes"}}`)
 	b.ReportAllocs()
 	for b.Loop() {
-		_ = decodePrepare(200, body, false)
+		if _, err := ParseBatchLine(line); err != nil {
+			b.Fatal(err)
+		}
 	}
 }

@@ -1,6 +1,7 @@
 package remote
 
 import (
+	"bytes"
 	"slices"
 	"strconv"
 	"strings"
@@ -29,7 +30,7 @@ func reportsError(name, value []byte) bool {
 func emptyValue(value []byte) bool {
 	switch value[0] {
 	case '{', '[':
-		return skipSpace(value, 1) == len(value)-1
+		return len(bytes.TrimSpace(value[1:len(value)-1])) == 0
 	case '"':
 		return len(value) == 2
 	case 'n', 'f':

@@ -8,13 +8,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/evidence"
 )
 
-// appendVerify appends the member that requests evidence.
-func appendVerify(dst []byte, r *evidence.Request) []byte {
-	encoded, _ := json.Marshal(r) //nolint:errchkjson // strings and numbers cannot fail
-	return append(append(dst, `,"verify":`...), encoded...)
-}
-
-// decodeEvidence interprets the response to such a call. A service that ignores the member sends an ordinary status.
+// decodeEvidence interprets the response to a call that requests evidence. A service that ignores the request sends an ordinary status.
 func decodeEvidence(status int, body []byte) rm.Result {
 	var response struct {
 		Verify *evidence.Report `json:"verify"`

@@ -69,30 +69,18 @@ func (s secrets) mask(body []byte) []byte {
 	if !json.Valid(valid) {
 		return s.hide(body)
 	}
-	var masked []byte
-	copied := 0
-	for at := 0; at < len(valid); {
-		c := valid[at]
-		if c != '"' && c != '-' && (c < '0' || c > '9') {
-			at++
-			continue
-		}
-		end := valueEnd(valid, at)
-		text := valid[at:end]
-		if c == '"' {
-			text = text[1 : len(text)-1]
-			if bytes.IndexByte(text, '\\') >= 0 {
-				text = []byte(unquote(valid[at:end]))
-			}
+	masked := replaceScalars(valid, func(raw []byte) []byte {
+		text := raw
+		if raw[0] == '"' {
+			text = unquoteBytes(raw)
 		}
 		if hidden := s.hide(text); !bytes.Equal(hidden, text) {
-			masked = appendString(append(masked, valid[copied:at]...), string(hidden))
-			copied = end
+			return quote(hidden)
 		}
-		at = end
-	}
-	if masked == nil {
+		return raw
+	})
+	if bytes.Equal(masked, valid) {
 		return body
 	}
-	return append(masked, valid[copied:]...)
+	return masked
 }

@@ -22,7 +22,7 @@ var reference = regexp.MustCompile("\x00[^\x00]*\x00")
 func references(credential http.Header) (pairs [][2]string) {
 	for _, name := range slices.Sorted(maps.Keys(credential)) {
 		for i, secret := range secretsOf(http.Header{name: credential[name]}) {
-			quoted := appendString(nil, secret)
+			quoted := quote(secret)
 			pairs = append(pairs, [2]string{string(quoted[1 : len(quoted)-1]), "\x00" + name + ":" + strconv.Itoa(i) + "\x00"})
 		}
 	}
@@ -33,16 +33,12 @@ func references(credential http.Header) (pairs [][2]string) {
 // withReferences replaces the secrets in a result, which must be valid JSON.
 func withReferences(result []byte, credential http.Header) []byte {
 	// Strings are escaped anew, so that each secret has one spelling.
-	var plain []byte
-	for at := 0; at < len(result); {
-		if result[at] != '"' {
-			plain = append(plain, result[at])
-			at++
-			continue
+	plain := replaceScalars(result, func(raw []byte) []byte {
+		if raw[0] != '"' {
+			return raw
 		}
-		end := valueEnd(result, at)
-		plain, at = appendString(plain, unquote(result[at:end])), end
-	}
+		return quote(unquote(raw))
+	})
 	var oldNew []string
 	for _, pair := range references(credential) {
 		oldNew = append(oldNew, pair[0], pair[1])

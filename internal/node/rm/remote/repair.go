@@ -7,13 +7,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/rm"
 )
 
-// appendRepair appends the member that requests a repair.
-func appendRepair(dst []byte, c *rm.Call) []byte {
-	encoded, _ := json.Marshal(c.Repair) //nolint:errchkjson // a string and a boolean cannot fail
-	return append(append(dst, `,"repair":`...), encoded...)
-}
-
-// decodeRepair interprets the response to such a call. A service that ignores the member sends an ordinary status.
+// decodeRepair interprets the response to a call that requests a repair. A service that ignores the request sends an ordinary status.
 func decodeRepair(status int, body []byte) rm.Result {
 	var response struct {
 		Repair string `json:"repair"`

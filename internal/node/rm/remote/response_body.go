@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
-	"unicode/utf8"
 
 	"github.com/assent-tx/assent/internal/protocol/refusal"
 )
@@ -55,11 +54,11 @@ func parseResponseBody(body []byte) (responseBody, error) {
 				a.position = refusal.At(index)
 			}
 		case "results":
-			if value[0] != '[' {
-				return errors.New("results: not a list")
+			results, err := elements(value)
+			if err != nil {
+				return fmt.Errorf("results: %w", err)
 			}
-			a.results = nil
-			eachElement(value, func(v []byte) { a.results = append(a.results, v) })
+			a.results = results
 		}
 		return nil
 	})
@@ -101,92 +100,4 @@ func onceBool(field **bool, name string, value []byte) error {
 	}
 	*field = &b
 	return nil
-}
-
-// eachMember calls f with each name and raw value of an object. The input must be valid JSON.
-func eachMember(valid []byte, f func(name, value []byte) error) error {
-	at := skipSpace(valid, 0)
-	if valid[at] != '{' {
-		return errors.New("not a JSON object")
-	}
-	for at = skipSpace(valid, at+1); valid[at] != '}'; {
-		end := valueEnd(valid, at)
-		name := valid[at+1 : end-1]
-		if bytes.IndexByte(name, '\\') >= 0 {
-			name = []byte(unquote(valid[at:end]))
-		}
-		at = skipSpace(valid, skipSpace(valid, end)+1) // past the colon
-		end = valueEnd(valid, at)
-		if err := f(name, valid[at:end]); err != nil {
-			return err
-		}
-		at = skipSpace(valid, end)
-		if valid[at] == ',' {
-			at = skipSpace(valid, at+1)
-		}
-	}
-	return nil
-}
-
-// eachElement calls f with every raw element of a valid JSON list.
-func eachElement(list []byte, f func(value []byte)) {
-	for at := skipSpace(list, 1); list[at] != ']'; {
-		end := valueEnd(list, at)
-		f(list[at:end])
-		at = skipSpace(list, end)
-		if list[at] == ',' {
-			at = skipSpace(list, at+1)
-		}
-	}
-}
-
-func skipSpace(b []byte, at int) int {
-	for at < len(b) && (b[at] == ' ' || b[at] == '\t' || b[at] == '\n' || b[at] == '\r') {
-		at++
-	}
-	return at
-}
-
-// valueEnd returns the index just past the value that starts at b[at]. b must be valid JSON.
-func valueEnd(b []byte, at int) int {
-	depth, inString := 0, false
-	for ; at < len(b); at++ {
-		switch c := b[at]; {
-		case inString:
-			if c == '\\' {
-				at++
-			} else if c == '"' {
-				inString = false
-				if depth == 0 {
-					return at + 1
-				}
-			}
-		case c == '"':
-			inString = true
-		case c == '{' || c == '[':
-			depth++
-		case c == '}' || c == ']':
-			if depth == 0 { // end of the container that encloses a literal
-				return at
-			}
-			depth--
-			if depth == 0 {
-				return at + 1
-			}
-		case depth == 0 && (c == ',' || c == ':' || c == ' ' || c == '\t' || c == '\n' || c == '\r'):
-			return at
-		}
-	}
-	return at
-}
-
-// unquote decodes a valid JSON string.
-func unquote(quoted []byte) string {
-	inner := quoted[1 : len(quoted)-1]
-	if bytes.IndexByte(inner, '\\') < 0 && utf8.Valid(inner) {
-		return string(inner)
-	}
-	var s string
-	_ = json.Unmarshal(quoted, &s) // cannot fail on valid input
-	return s
 }

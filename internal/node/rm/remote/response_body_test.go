@@ -3,11 +3,12 @@ package remote
 import (
 	"bytes"
 	"encoding/json"
+	"slices"
 	"strings"
 	"testing"
 )
 
-// FuzzAnswerScanner compares the scanner with encoding/json.
+// FuzzAnswerScanner compares the raw reader with encoding/json.
 func FuzzAnswerScanner(f *testing.F) {
 	for _, s := range []string{
 		`{}`, ` { "a" : 1 , "b":[ ] } `, `{"a":{"b":[1,{"c":"}"}]},"\u0076ote":"yes"}`, `{"a":"\\\"","b":-1.5e3}`,
@@ -22,12 +23,15 @@ func FuzzAnswerScanner(f *testing.F) {
 		if !json.Valid(body) {
 			return
 		}
+		if same := replaceScalars(body, func(raw []byte) []byte { return raw }); !bytes.Equal(same, body) {
+			t.Fatalf("%q was copied as %q", body, same)
+		}
 		got := map[string]json.RawMessage{}
 		err := eachMember(body, func(name, value []byte) error {
 			got[string(bytes.ToValidUTF8(name, []byte("\uFFFD")))] = value
 			return nil
 		})
-		isObject := body[skipSpace(body, 0)] == '{'
+		isObject := bytes.TrimSpace(body)[0] == '{'
 		if (err == nil) != isObject {
 			t.Fatalf("%q: error = %v, want nil exactly for an object", body, err)
 		}
@@ -52,19 +56,13 @@ func FuzzAnswerScanner(f *testing.F) {
 			if value[0] != '[' {
 				continue
 			}
-			var elements []json.RawMessage
-			if err := json.Unmarshal(value, &elements); err != nil {
+			var want []json.RawMessage
+			if err := json.Unmarshal(value, &want); err != nil {
 				t.Fatal(err)
 			}
-			i := 0
-			eachElement(value, func(v []byte) {
-				if i >= len(elements) || !bytes.Equal(v, elements[i]) {
-					t.Fatalf("%q: element %d is %q", value, i, v)
-				}
-				i++
-			})
-			if i != len(elements) {
-				t.Fatalf("%q: %d elements, want %d", value, i, len(elements))
+			list, err := elements(value)
+			if err != nil || !slices.EqualFunc(list, want, func(a []byte, b json.RawMessage) bool { return bytes.Equal(a, b) }) {
+				t.Fatalf("%q: elements = %q, %v, want %q", value, list, err, want)
 			}
 		}
 	})
