@@ -47,6 +47,8 @@ command -v git >/dev/null || missing+=(git)
 # The examples of the manual are run as they are written.
 command -v curl >/dev/null || missing+=(curl)
 command -v jq >/dev/null || missing+=(jq)
+# `make lint` checks the shell scripts.
+command -v shellcheck >/dev/null || missing+=(shellcheck)
 # The alerts are tested with the programs that run them.
 { command -v prometheus && command -v promtool; } >/dev/null || missing+=(prometheus)
 { command -v prometheus-alertmanager alertmanager && command -v amtool; } >/dev/null || missing+=(prometheus-alertmanager)
