@@ -182,6 +182,9 @@ func replyText(r *Reply) string {
 			}
 			text += "]"
 		}
+		for _, ticket := range v.BranchTickets {
+			text += fmt.Sprintf(" ticket of %d for %d ms in term %d", ticket.Branch, ticket.TimeoutMs, ticket.Term)
+		}
 		if v.MarkToken != "" {
 			text += " with the mark"
 		}
@@ -331,7 +334,12 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) {
 		var retry string
 		d.MaybeScanArgs(t, "retry", &retry)
 		c.RetryOf = id(retry)
-		s.step(&Submit{Token: next(), ID: c.ID, RetryOf: c.RetryOf, Begin: txn.AppendOpen(nil, &c), Wait: WaitNone})
+		ev := &Submit{Token: next(), ID: c.ID, RetryOf: c.RetryOf, Wait: WaitNone}
+		if d.HasArg("own") {
+			s.nameBranches(t, d, &c, ev)
+		}
+		ev.Begin = txn.AppendOpen(nil, &c)
+		s.step(ev)
 	case "enlist":
 		s.enlist(t, d, id(arg(0)), next())
 	case "seal":
@@ -483,6 +491,18 @@ func (s *scenario) enlist(t *testing.T, d *datadriven.TestData, id txnid.ID, tok
 		c.Ops = append(c.Ops, txn.EnlistOp{Branch: uint32(i), Payload: v.Ops[0], Action: v.Action, After: v.After})
 	}
 	s.step(&Enlist{Token: token, ID: id, Step: c.Step, Enlist: txn.AppendEnlist(nil, &c), Locks: c.Locks})
+}
+
+// nameBranches adds the first step of "open ID own BRANCHES".
+func (s *scenario) nameBranches(t *testing.T, d *datadriven.TestData, c *txn.Open, ev *Submit) {
+	var b txn.Begin
+	s.parse(t, d, 2, &b, ev)
+	c.Digest, c.Step = b.Digest, &txn.Enlist{ID: c.ID, Step: txn.FirstStep, Digest: b.Digest, Locks: b.Locks}
+	for i, v := range b.Branches {
+		c.Step.Branches = append(c.Step.Branches, txn.EnlistBranch{Service: v.Service, Generation: v.Generation, Own: true})
+		c.Step.Ops = append(c.Step.Ops, txn.EnlistOp{Branch: uint32(i)})
+	}
+	ev.Digest, ev.Work, ev.Locks, ev.HasStep = b.Digest, Interactive, b.Locks, true
 }
 
 // parse reads branches and locks, from an argument on.

@@ -112,7 +112,7 @@ func TestAnyStateSplitsWithoutLoss(t *testing.T) {
 		dice := sim.NewDice(seed, 0)
 		g := records.NewGenerator(0, 1, sim.Pick(dice, 0, 20, 90), dice.IntN)
 		for entry := g.Lead(txn.Level); g.State.Applied() < 200; entry = g.Next() {
-			if g.State.Applied() == 199 && dice.Chance(30) { // defers the transactions with recent ids
+			if g.State.Applied() == 199 && dice.Chance(60) { // defers the transactions with recent ids
 				entry = txn.AppendForget(entry, txn.Forget{Count: txn.ForgetStep})
 			}
 			if err := g.State.Apply(g.State.Applied()+1, g.Term, entry, new([]txn.Effect)); err != nil {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -225,6 +226,12 @@ func appendLine(dst []byte, words []string) ([]byte, error) {
 		c := &Open{ID: id, Digest: [32]byte{byte(atoi(flags["body"], 1))}, TimeoutMs: 1000, IdleMs: 500}
 		if v, ok := flags["retry"]; ok {
 			c.RetryOf = testID(atoi(strings.TrimPrefix(v, "t"), 0))
+		}
+		if at := slices.Index(words, "own"); at >= 0 { // the rest are the services and locks of the first step
+			c.Step = enlistOf(id, append([]string{"1"}, words[at+1:]...))
+			for i := range c.Step.Branches {
+				c.Step.Branches[i].Own = true
+			}
 		}
 		return AppendOpen(dst, c), nil
 	case "enlist":

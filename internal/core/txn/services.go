@@ -2,7 +2,7 @@ package txn
 
 import "slices"
 
-// CommandServices returns the services at which an encoded BEGIN or ENLIST has operations other than
+// CommandServices returns the services at which an encoded BEGIN, OPEN or ENLIST has operations other than
 // after-commit actions. The result may contain duplicates.
 func CommandServices(command []byte) []string {
 	if len(command) == 0 {
@@ -35,6 +35,12 @@ func CommandServices(command []byte) []string {
 		c := r.enlist(k == kindEnlistSpread, same)
 		for i := range c.Branches {
 			names = append(names, c.Branches[i].Service)
+		}
+	case kindOpen:
+		if c := r.openWithStep(same).Step; c != nil {
+			for i := range c.Branches {
+				names = append(names, c.Branches[i].Service)
+			}
 		}
 	}
 	return names

@@ -79,9 +79,16 @@ func (g *Generator) anyAction(now bool) *txn.Action {
 
 func (g *Generator) open(id txnid.ID) []byte {
 	check := &txn.CheckAction{Service: "a", Generation: g.service("a").Generation, Action: "check", Payload: payload}
-	return txn.AppendOpen(nil, &txn.Open{
-		ID: id, TimeoutMs: timeoutMs, IdleMs: timeoutMs, RetryOf: rarely(g, pick(g, g.ids...)), Check: rarely(g, check),
-	})
+	c := &txn.Open{ID: id, TimeoutMs: timeoutMs, IdleMs: timeoutMs, RetryOf: rarely(g, pick(g, g.ids...)), Check: rarely(g, check)}
+	if c.Check == nil && g.State.Level() >= txn.LevelFirstStep && g.chance(25) {
+		c.Step = &txn.Enlist{ID: id, Step: txn.FirstStep, Locks: g.needs(), Foreign: g.foreignParts()}
+		for i, name := range g.someServices() {
+			b := g.staleService(name)
+			b.Own = true
+			c.Step.Branches, c.Step.Ops = append(c.Step.Branches, b), append(c.Step.Ops, txn.EnlistOp{Branch: uint32(i)})
+		}
+	}
+	return txn.AppendOpen(nil, c)
 }
 
 // step returns a record of an interactive transaction.

@@ -4,6 +4,8 @@ import (
 	"slices"
 
 	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/test/sim"
 	"github.com/assent-tx/assent/internal/test/support/check"
 )
@@ -19,6 +21,32 @@ func leadingOwn(where []int) int {
 		return 0
 	}
 	return n
+}
+
+// beginWith returns the request that begins the transaction with its own branch's step.
+func (u *user) beginWith(step *txn.Enlist) func(shard.Token) shard.Event {
+	c := u.openRecord()
+	c.Digest, c.Step = step.Digest, step
+	open, locks, labels := txn.AppendOpen(nil, c), step.Locks, u.labels()
+	return func(t shard.Token) shard.Event {
+		return &shard.Submit{Token: t, ID: c.ID, Digest: c.Digest, Begin: open, Locks: locks, Wait: shard.WaitNone, Labels: labels, HasStep: true}
+	}
+}
+
+// checkNamedBegin checks the response to such a request, and reports whether the work has restarted under a new id.
+func (u *user) checkNamedBegin(r *shard.Reply) (restarted bool) {
+	switch {
+	case r.Err != nil && r.Err.Code == reason.IDConflict:
+		u.w.Fail("the repeated begin of %s: %v", u.id, r.Err)
+	case r.Err != nil, r.View.Txn.NeverBegun:
+	case len(r.View.Txn.Branches) != 1:
+		u.w.Fail("the begin of %s left %d branches, want exactly one", u.id, len(r.View.Txn.Branches))
+	case r.View.Txn.Abort != nil:
+		u.w.Hit(NamedAborted)
+	default:
+		u.w.Hit(NamedGranted)
+	}
+	return u.mistimed(r.Err)
 }
 
 // doOwnWork runs the operations of an own branch directly in the service's database, and prepares them. The

@@ -28,6 +28,8 @@ var (
 	OwnPrepared   = situations.New("own branch prepared by its client")
 	OwnLate       = situations.New("own branch kept from preparing by its rollback")
 	OwnMissing    = situations.New("commit requested with an own branch that is not prepared")
+	NamedGranted  = situations.New("ticket of an own branch that the begin has named")
+	NamedAborted  = situations.New("transaction aborted before the response to a begin with an own branch")
 	Overloaded    = situations.New("request rejected at a limit")
 	Settled       = situations.New("branch settled by an operator")
 	Verified      = situations.New("state hash equal to the logged one")

@@ -31,6 +31,7 @@ type user struct {
 	now     []bool
 	scope   []scope // what each operation locks
 	own     int     // the first own operations are done in an own branch, if the transaction is interactive
+	named   bool    // the begin carries the own branch's step
 	step    int
 	results [][]byte
 	tries   int
@@ -124,6 +125,7 @@ func (u *user) begin(again []check.Mop) {
 	if u.id[15]%4 == 1 {
 		u.own = leadingOwn(u.where)
 	}
+	u.named = u.own > 0 && u.id[15]%8 == 1
 	u.chooseCommuting()
 	u.step, u.results, u.tries = 0, make([][]byte, n), 0
 	w.history.BeginAs(u.process, u.id.String(), u.mops)
@@ -317,8 +319,17 @@ func (u *user) submit() {
 
 // ---- interactive transactions
 
+func (u *user) openRecord() *txn.Open {
+	return &txn.Open{ID: u.id, Digest: [32]byte{2}, TimeoutMs: 20_000, IdleMs: 3_000, RetryOf: u.retryOf}
+}
+
 func (u *user) open() {
-	open := txn.AppendOpen(nil, &txn.Open{ID: u.id, Digest: [32]byte{2}, TimeoutMs: 20_000, IdleMs: 3_000, RetryOf: u.retryOf})
+	if u.named {
+		u.step = u.own
+		u.enlist(0, u.own, false, u.doOwnWork)
+		return
+	}
+	open := txn.AppendOpen(nil, u.openRecord())
 	var ask func()
 	ask = func() {
 		u.w.cluster.Ask(u.id, func(t shard.Token) shard.Event {
@@ -424,13 +435,18 @@ func (u *user) enlist(first, n int, locksOnly bool, granted func(*shard.View)) {
 			}
 		}
 		c.Locks, c.Foreign = w.split(u.id, needs, by)
-		enlist := txn.AppendEnlist(nil, c)
-		w.cluster.Ask(u.id, func(t shard.Token) shard.Event {
+		enlist, begins := txn.AppendEnlist(nil, c), u.named && first == 0
+		request := func(t shard.Token) shard.Event {
 			return &shard.Enlist{Token: t, ID: u.id, Step: c.Step, Digest: c.Digest, Enlist: enlist, Locks: c.Locks, LocksOf: of}
-		}, func(r *shard.Reply) {
+		}
+		if begins {
+			request = u.beginWith(c)
+		}
+		w.cluster.Ask(u.id, request, func(r *shard.Reply) {
 			switch {
 			case r == nil:
 				u.again(ask)
+			case begins && u.checkNamedBegin(r):
 			case r.Err != nil && r.Err.Code == reason.NotFound:
 				w.Fail("step of %s: %v", u.id, r.Err)
 			case r.Err != nil && (r.Err.Code == reason.ServiceDraining || r.Err.Code == reason.UnknownService) && u.tries > movedTries:
