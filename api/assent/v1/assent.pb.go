@@ -1225,8 +1225,12 @@ type BeginTransactionRequest struct {
 	// A request with another id waits for that one, and gets it as a replay if it commits. In an id,
 	// the three digits after the version must be the first three of the key's SHA-256.
 	IdempotencyKey *string `protobuf:"bytes,7,opt,name=idempotency_key,proto3,oneof" json:"idempotency_key,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Own branches, which become step 1: at most 64, each with "when" set to own or own_xa. The response
+	// waits for their locks, and has their tickets. If they are rejected, nothing begins. Not allowed
+	// with a check.
+	Operations    []*StepOperation `protobuf:"bytes,8,rep,name=operations,proto3" json:"operations,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *BeginTransactionRequest) Reset() {
@@ -1306,6 +1310,13 @@ func (x *BeginTransactionRequest) GetIdempotencyKey() string {
 		return *x.IdempotencyKey
 	}
 	return ""
+}
+
+func (x *BeginTransactionRequest) GetOperations() []*StepOperation {
+	if x != nil {
+		return x.Operations
+	}
+	return nil
 }
 
 // An action that is called to learn whether to commit. Success commits, and a refusal aborts.
@@ -4776,8 +4787,11 @@ type Transaction struct {
 	HiddenBranches uint32 `protobuf:"varint,30,opt,name=hidden_branches,proto3" json:"hidden_branches,omitempty"`
 	// Beside lock_partitions: those of its services whose lock_partition_depth is more than 1.
 	LockPartitionDepths map[string]uint32 `protobuf:"bytes,31,rep,name=lock_partition_depths,proto3" json:"lock_partition_depths,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// Only in the response to a begin with operations: one JSON object for each, the ticket of its own
+	// branch. Absent if the transaction is decided.
+	Tickets       [][]byte `protobuf:"bytes,32,rep,name=tickets,proto3" json:"tickets,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Transaction) Reset() {
@@ -5023,6 +5037,13 @@ func (x *Transaction) GetHiddenBranches() uint32 {
 func (x *Transaction) GetLockPartitionDepths() map[string]uint32 {
 	if x != nil {
 		return x.LockPartitionDepths
+	}
+	return nil
+}
+
+func (x *Transaction) GetTickets() [][]byte {
+	if x != nil {
+		return x.Tickets
 	}
 	return nil
 }
@@ -9254,7 +9275,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\vorder_later\x18\x04 \x01(\bR\vorder_later\":\n" +
 	"\x04Mark\x12\x10\n" +
 	"\x03sql\x18\x01 \x01(\tR\x03sql\x12 \n" +
-	"\vneeds_order\x18\x02 \x01(\bR\vneeds_order\"\xa7\x03\n" +
+	"\vneeds_order\x18\x02 \x01(\bR\vneeds_order\"\xe1\x03\n" +
 	"\x17BeginTransactionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x123\n" +
 	"\atimeout\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\atimeout\x12=\n" +
@@ -9262,7 +9283,10 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\bretry_of\x18\x04 \x01(\tR\bretry_of\x12&\n" +
 	"\x05check\x18\x05 \x01(\v2\x10.assent.v1.CheckR\x05check\x12F\n" +
 	"\x06labels\x18\x06 \x03(\v2..assent.v1.BeginTransactionRequest.LabelsEntryR\x06labels\x12-\n" +
-	"\x0fidempotency_key\x18\a \x01(\tH\x00R\x0fidempotency_key\x88\x01\x01\x1a9\n" +
+	"\x0fidempotency_key\x18\a \x01(\tH\x00R\x0fidempotency_key\x88\x01\x01\x128\n" +
+	"\n" +
+	"operations\x18\b \x03(\v2\x18.assent.v1.StepOperationR\n" +
+	"operations\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x12\n" +
@@ -9520,7 +9544,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\vtransaction\x18\x01 \x01(\v2\x16.assent.v1.TransactionR\vtransaction\x12\x14\n" +
 	"\x05asked\x18\x02 \x01(\rR\x05asked\x12\x1a\n" +
 	"\banswered\x18\x03 \x01(\rR\banswered\x12\x14\n" +
-	"\x05error\x18\x04 \x01(\tR\x05error\"\xd0\f\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\"\xea\f\n" +
 	"\vTransaction\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x121\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x1b.assent.v1.TransactionStateR\x05state\x12&\n" +
@@ -9557,7 +9581,8 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x13awaits_local_commit\x18\x1c \x01(\bR\x13awaits_local_commit\x12#\n" +
 	"\x04mark\x18\x1d \x01(\v2\x0f.assent.v1.MarkR\x04mark\x12(\n" +
 	"\x0fhidden_branches\x18\x1e \x01(\rR\x0fhidden_branches\x12e\n" +
-	"\x15lock_partition_depths\x18\x1f \x03(\v2/.assent.v1.Transaction.LockPartitionDepthsEntryR\x15lock_partition_depths\x1a9\n" +
+	"\x15lock_partition_depths\x18\x1f \x03(\v2/.assent.v1.Transaction.LockPartitionDepthsEntryR\x15lock_partition_depths\x12\x18\n" +
+	"\atickets\x18  \x03(\fR\atickets\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aA\n" +
@@ -10260,239 +10285,240 @@ var file_assent_v1_assent_proto_depIdxs = []int32{
 	126, // 8: assent.v1.BeginTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
 	18,  // 9: assent.v1.BeginTransactionRequest.check:type_name -> assent.v1.Check
 	116, // 10: assent.v1.BeginTransactionRequest.labels:type_name -> assent.v1.BeginTransactionRequest.LabelsEntry
-	20,  // 11: assent.v1.EnlistOperationsRequest.operations:type_name -> assent.v1.StepOperation
-	21,  // 12: assent.v1.EnlistOperationsRequest.locks:type_name -> assent.v1.ServiceLock
-	36,  // 13: assent.v1.StepOperation.locks:type_name -> assent.v1.Lock
-	0,   // 14: assent.v1.StepOperation.when:type_name -> assent.v1.When
-	127, // 15: assent.v1.StepOperation.after:type_name -> google.protobuf.ListValue
-	126, // 16: assent.v1.StepOperation.delay:type_name -> google.protobuf.Duration
-	1,   // 17: assent.v1.ServiceLock.mode:type_name -> assent.v1.LockMode
-	65,  // 18: assent.v1.EnlistOperationsResponse.transaction:type_name -> assent.v1.Transaction
-	21,  // 19: assent.v1.AcquireLocksRequest.locks:type_name -> assent.v1.ServiceLock
-	2,   // 20: assent.v1.CommitTransactionRequest.wait:type_name -> assent.v1.WaitMode
-	29,  // 21: assent.v1.ListLocksResponse.locks:type_name -> assent.v1.LockInfo
-	30,  // 22: assent.v1.LockInfo.holders:type_name -> assent.v1.LockOwner
-	30,  // 23: assent.v1.LockInfo.waiters:type_name -> assent.v1.LockOwner
-	128, // 24: assent.v1.LockOwner.age:type_name -> google.protobuf.Timestamp
-	128, // 25: assent.v1.LockOwner.since:type_name -> google.protobuf.Timestamp
-	33,  // 26: assent.v1.ListDeadlocksResponse.deadlocks:type_name -> assent.v1.Deadlock
-	128, // 27: assent.v1.Deadlock.at:type_name -> google.protobuf.Timestamp
-	34,  // 28: assent.v1.Deadlock.cycle:type_name -> assent.v1.DeadlockWait
-	36,  // 29: assent.v1.Operation.locks:type_name -> assent.v1.Lock
-	0,   // 30: assent.v1.Operation.when:type_name -> assent.v1.When
-	127, // 31: assent.v1.Operation.after:type_name -> google.protobuf.ListValue
-	126, // 32: assent.v1.Operation.delay:type_name -> google.protobuf.Duration
-	1,   // 33: assent.v1.Lock.mode:type_name -> assent.v1.LockMode
-	3,   // 34: assent.v1.KeyOutcome.state:type_name -> assent.v1.KeyState
-	65,  // 35: assent.v1.KeyOutcome.transaction:type_name -> assent.v1.Transaction
-	128, // 36: assent.v1.KeyOutcome.known_since:type_name -> google.protobuf.Timestamp
-	126, // 37: assent.v1.ListTransactionsRequest.older_than:type_name -> google.protobuf.Duration
-	65,  // 38: assent.v1.ListTransactionsResponse.transactions:type_name -> assent.v1.Transaction
-	42,  // 39: assent.v1.ListTransactionsResponse.history:type_name -> assent.v1.HistoryCoverage
-	128, // 40: assent.v1.HistoryCoverage.complete_since:type_name -> google.protobuf.Timestamp
-	43,  // 41: assent.v1.HistoryCoverage.gaps:type_name -> assent.v1.HistoryGap
-	128, // 42: assent.v1.HistoryGap.from:type_name -> google.protobuf.Timestamp
-	128, // 43: assent.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
-	65,  // 44: assent.v1.ExportHistoryResponse.transactions:type_name -> assent.v1.Transaction
-	43,  // 45: assent.v1.ExportHistoryResponse.skipped:type_name -> assent.v1.HistoryGap
-	42,  // 46: assent.v1.ExportHistoryResponse.history:type_name -> assent.v1.HistoryCoverage
-	49,  // 47: assent.v1.HistoryStatus.nodes:type_name -> assent.v1.NodeHistory
-	4,   // 48: assent.v1.NodeHistory.state:type_name -> assent.v1.HistoryState
-	126, // 49: assent.v1.NodeHistory.max_age:type_name -> google.protobuf.Duration
-	128, // 50: assent.v1.NodeHistory.oldest_at:type_name -> google.protobuf.Timestamp
-	128, // 51: assent.v1.NodeHistory.trimmed_at:type_name -> google.protobuf.Timestamp
-	128, // 52: assent.v1.NodeHistory.complete_since:type_name -> google.protobuf.Timestamp
-	43,  // 53: assent.v1.NodeHistory.gaps:type_name -> assent.v1.HistoryGap
-	128, // 54: assent.v1.NodeHistory.keys_known_since:type_name -> google.protobuf.Timestamp
-	126, // 55: assent.v1.NodeHistory.key_period:type_name -> google.protobuf.Duration
-	128, // 56: assent.v1.NodeHistory.keys_rejected_until:type_name -> google.protobuf.Timestamp
-	5,   // 57: assent.v1.ResolveTransactionRequest.after_commit:type_name -> assent.v1.AfterCommit
-	9,   // 58: assent.v1.SettleBranchRequest.outcome:type_name -> assent.v1.Outcome
-	65,  // 59: assent.v1.RepairReservationResponse.transaction:type_name -> assent.v1.Transaction
-	61,  // 60: assent.v1.ListRecoveryResponse.entries:type_name -> assent.v1.RecoveryEntry
-	65,  // 61: assent.v1.RecoveryEntry.transaction:type_name -> assent.v1.Transaction
-	62,  // 62: assent.v1.RecoveryEntry.records:type_name -> assent.v1.DatabaseRecord
-	65,  // 63: assent.v1.RetryBranchResponse.transaction:type_name -> assent.v1.Transaction
-	6,   // 64: assent.v1.Transaction.state:type_name -> assent.v1.TransactionState
-	66,  // 65: assent.v1.Transaction.abort:type_name -> assent.v1.Abort
-	67,  // 66: assent.v1.Transaction.branches:type_name -> assent.v1.Branch
-	126, // 67: assent.v1.Transaction.timeout:type_name -> google.protobuf.Duration
-	69,  // 68: assent.v1.Transaction.waits_for:type_name -> assent.v1.LockWait
-	128, // 69: assent.v1.Transaction.began_at:type_name -> google.protobuf.Timestamp
-	128, // 70: assent.v1.Transaction.granted_at:type_name -> google.protobuf.Timestamp
-	128, // 71: assent.v1.Transaction.decided_at:type_name -> google.protobuf.Timestamp
-	128, // 72: assent.v1.Transaction.ended_at:type_name -> google.protobuf.Timestamp
-	126, // 73: assent.v1.Transaction.idle_timeout:type_name -> google.protobuf.Duration
-	128, // 74: assent.v1.Transaction.age:type_name -> google.protobuf.Timestamp
-	117, // 75: assent.v1.Transaction.labels:type_name -> assent.v1.Transaction.LabelsEntry
-	21,  // 76: assent.v1.Transaction.keys:type_name -> assent.v1.ServiceLock
-	118, // 77: assent.v1.Transaction.lock_partitions:type_name -> assent.v1.Transaction.LockPartitionsEntry
-	128, // 78: assent.v1.Transaction.ready_at:type_name -> google.protobuf.Timestamp
-	16,  // 79: assent.v1.Transaction.mark:type_name -> assent.v1.Mark
-	119, // 80: assent.v1.Transaction.lock_partition_depths:type_name -> assent.v1.Transaction.LockPartitionDepthsEntry
-	7,   // 81: assent.v1.Branch.state:type_name -> assent.v1.BranchState
-	8,   // 82: assent.v1.Branch.vote:type_name -> assent.v1.Vote
-	9,   // 83: assent.v1.Branch.hazard:type_name -> assent.v1.Outcome
-	128, // 84: assent.v1.Branch.retry_at:type_name -> google.protobuf.Timestamp
-	68,  // 85: assent.v1.Branch.settlement:type_name -> assent.v1.Settlement
-	0,   // 86: assent.v1.Branch.when:type_name -> assent.v1.When
-	128, // 87: assent.v1.Branch.failing_since:type_name -> google.protobuf.Timestamp
-	9,   // 88: assent.v1.Settlement.outcome:type_name -> assent.v1.Outcome
-	128, // 89: assent.v1.Settlement.at:type_name -> google.protobuf.Timestamp
-	73,  // 90: assent.v1.PutServiceRequest.http:type_name -> assent.v1.HttpEndpoints
-	10,  // 91: assent.v1.PutServiceRequest.capabilities:type_name -> assent.v1.Capability
-	11,  // 92: assent.v1.PutServiceRequest.isolation:type_name -> assent.v1.Isolation
-	74,  // 93: assent.v1.PutServiceRequest.limits:type_name -> assent.v1.ServiceLimits
-	120, // 94: assent.v1.PutServiceRequest.actions:type_name -> assent.v1.PutServiceRequest.ActionsEntry
-	121, // 95: assent.v1.PutServiceRequest.operations:type_name -> assent.v1.PutServiceRequest.OperationsEntry
-	122, // 96: assent.v1.Declaration.params:type_name -> assent.v1.Declaration.ParamsEntry
-	36,  // 97: assent.v1.Declaration.locks:type_name -> assent.v1.Lock
-	126, // 98: assent.v1.Action.timeout:type_name -> google.protobuf.Duration
-	123, // 99: assent.v1.Action.params:type_name -> assent.v1.Action.ParamsEntry
-	36,  // 100: assent.v1.Action.locks:type_name -> assent.v1.Lock
-	129, // 101: assent.v1.Action.done_bodies:type_name -> google.protobuf.Struct
-	129, // 102: assent.v1.Action.refused_bodies:type_name -> google.protobuf.Struct
-	129, // 103: assent.v1.Action.undone_bodies:type_name -> google.protobuf.Struct
-	129, // 104: assent.v1.Action.undo_request:type_name -> google.protobuf.Struct
-	126, // 105: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
-	126, // 106: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
-	73,  // 107: assent.v1.Service.http:type_name -> assent.v1.HttpEndpoints
-	10,  // 108: assent.v1.Service.capabilities:type_name -> assent.v1.Capability
-	11,  // 109: assent.v1.Service.isolation:type_name -> assent.v1.Isolation
-	74,  // 110: assent.v1.Service.limits:type_name -> assent.v1.ServiceLimits
-	12,  // 111: assent.v1.Service.state:type_name -> assent.v1.ServiceState
-	128, // 112: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
-	128, // 113: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
-	86,  // 114: assent.v1.Service.health:type_name -> assent.v1.ServiceHealth
-	124, // 115: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
-	76,  // 116: assent.v1.Service.instances:type_name -> assent.v1.Instance
-	125, // 117: assent.v1.Service.operations:type_name -> assent.v1.Service.OperationsEntry
-	128, // 118: assent.v1.Instance.updated_at:type_name -> google.protobuf.Timestamp
-	128, // 119: assent.v1.Instance.renewed_at:type_name -> google.protobuf.Timestamp
-	77,  // 120: assent.v1.Instance.health:type_name -> assent.v1.InstanceHealth
-	128, // 121: assent.v1.InstanceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	126, // 122: assent.v1.RenewInstanceResponse.renew_after:type_name -> google.protobuf.Duration
-	65,  // 123: assent.v1.LostCommits.transactions:type_name -> assent.v1.Transaction
-	128, // 124: assent.v1.LostCommits.compared_at:type_name -> google.protobuf.Timestamp
-	128, // 125: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
-	128, // 126: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	128, // 127: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
-	128, // 128: assent.v1.ServiceHealth.messages_failing_since:type_name -> google.protobuf.Timestamp
-	75,  // 129: assent.v1.ListServicesResponse.services:type_name -> assent.v1.Service
-	75,  // 130: assent.v1.WakeServiceResponse.service:type_name -> assent.v1.Service
-	100, // 131: assent.v1.GrowClusterResponse.changes:type_name -> assent.v1.GrowthChange
-	104, // 132: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
-	105, // 133: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
-	13,  // 134: assent.v1.ClusterNode.state:type_name -> assent.v1.NodeState
-	106, // 135: assent.v1.ShardPlacement.lagging:type_name -> assent.v1.LaggingVoter
-	109, // 136: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
-	128, // 137: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
-	128, // 138: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
-	112, // 139: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
-	126, // 140: assent.v1.ListFindingsResponse.keys_kept_for:type_name -> google.protobuf.Duration
-	128, // 141: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
-	113, // 142: assent.v1.Finding.affected:type_name -> assent.v1.Affected
-	128, // 143: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
-	114, // 144: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
-	72,  // 145: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
-	71,  // 146: assent.v1.PutServiceRequest.OperationsEntry.value:type_name -> assent.v1.Declaration
-	72,  // 147: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
-	71,  // 148: assent.v1.Service.OperationsEntry.value:type_name -> assent.v1.Declaration
-	14,  // 149: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
-	17,  // 150: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
-	19,  // 151: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
-	23,  // 152: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
-	24,  // 153: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
-	25,  // 154: assent.v1.TransactionService.OrderTransaction:input_type -> assent.v1.OrderTransactionRequest
-	26,  // 155: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
-	27,  // 156: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
-	31,  // 157: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
-	37,  // 158: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
-	38,  // 159: assent.v1.TransactionService.GetKeyOutcome:input_type -> assent.v1.GetKeyOutcomeRequest
-	40,  // 160: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
-	44,  // 161: assent.v1.TransactionService.ExportHistory:input_type -> assent.v1.ExportHistoryRequest
-	46,  // 162: assent.v1.TransactionService.GetHistoryStatus:input_type -> assent.v1.GetHistoryStatusRequest
-	47,  // 163: assent.v1.TransactionService.AcceptHistoryLoss:input_type -> assent.v1.AcceptHistoryLossRequest
-	50,  // 164: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
-	51,  // 165: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
-	52,  // 166: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
-	53,  // 167: assent.v1.TransactionService.RetryBranch:input_type -> assent.v1.RetryBranchRequest
-	54,  // 168: assent.v1.TransactionService.RepublishMessage:input_type -> assent.v1.RepublishMessageRequest
-	55,  // 169: assent.v1.TransactionService.RepairReservation:input_type -> assent.v1.RepairReservationRequest
-	57,  // 170: assent.v1.TransactionService.CheckOrphan:input_type -> assent.v1.CheckOrphanRequest
-	59,  // 171: assent.v1.TransactionService.ListRecovery:input_type -> assent.v1.ListRecoveryRequest
-	63,  // 172: assent.v1.TransactionService.FinishOrphans:input_type -> assent.v1.FinishOrphansRequest
-	70,  // 173: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
-	87,  // 174: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
-	88,  // 175: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
-	92,  // 176: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
-	90,  // 177: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
-	78,  // 178: assent.v1.RegistryService.RenewInstance:input_type -> assent.v1.RenewInstanceRequest
-	85,  // 179: assent.v1.RegistryService.RemoveInstance:input_type -> assent.v1.RemoveInstanceRequest
-	80,  // 180: assent.v1.RegistryService.AcceptBroker:input_type -> assent.v1.AcceptBrokerRequest
-	81,  // 181: assent.v1.RegistryService.VerifyService:input_type -> assent.v1.VerifyServiceRequest
-	82,  // 182: assent.v1.RegistryService.ListLostCommits:input_type -> assent.v1.ListLostCommitsRequest
-	83,  // 183: assent.v1.RegistryService.ResolveLostCommits:input_type -> assent.v1.ResolveLostCommitsRequest
-	93,  // 184: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
-	94,  // 185: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
-	95,  // 186: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
-	96,  // 187: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
-	97,  // 188: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
-	98,  // 189: assent.v1.ClusterService.GrowCluster:input_type -> assent.v1.GrowClusterRequest
-	101, // 190: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
-	102, // 191: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
-	107, // 192: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
-	110, // 193: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
-	65,  // 194: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
-	65,  // 195: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
-	22,  // 196: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
-	65,  // 197: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
-	65,  // 198: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
-	65,  // 199: assent.v1.TransactionService.OrderTransaction:output_type -> assent.v1.Transaction
-	65,  // 200: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
-	28,  // 201: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
-	32,  // 202: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
-	65,  // 203: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
-	39,  // 204: assent.v1.TransactionService.GetKeyOutcome:output_type -> assent.v1.KeyOutcome
-	41,  // 205: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
-	45,  // 206: assent.v1.TransactionService.ExportHistory:output_type -> assent.v1.ExportHistoryResponse
-	48,  // 207: assent.v1.TransactionService.GetHistoryStatus:output_type -> assent.v1.HistoryStatus
-	48,  // 208: assent.v1.TransactionService.AcceptHistoryLoss:output_type -> assent.v1.HistoryStatus
-	65,  // 209: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
-	65,  // 210: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
-	65,  // 211: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
-	64,  // 212: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
-	64,  // 213: assent.v1.TransactionService.RepublishMessage:output_type -> assent.v1.RetryBranchResponse
-	56,  // 214: assent.v1.TransactionService.RepairReservation:output_type -> assent.v1.RepairReservationResponse
-	58,  // 215: assent.v1.TransactionService.CheckOrphan:output_type -> assent.v1.CheckOrphanResponse
-	60,  // 216: assent.v1.TransactionService.ListRecovery:output_type -> assent.v1.ListRecoveryResponse
-	61,  // 217: assent.v1.TransactionService.FinishOrphans:output_type -> assent.v1.RecoveryEntry
-	75,  // 218: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
-	75,  // 219: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
-	89,  // 220: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
-	75,  // 221: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
-	91,  // 222: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
-	79,  // 223: assent.v1.RegistryService.RenewInstance:output_type -> assent.v1.RenewInstanceResponse
-	75,  // 224: assent.v1.RegistryService.RemoveInstance:output_type -> assent.v1.Service
-	75,  // 225: assent.v1.RegistryService.AcceptBroker:output_type -> assent.v1.Service
-	84,  // 226: assent.v1.RegistryService.VerifyService:output_type -> assent.v1.LostCommits
-	84,  // 227: assent.v1.RegistryService.ListLostCommits:output_type -> assent.v1.LostCommits
-	84,  // 228: assent.v1.RegistryService.ResolveLostCommits:output_type -> assent.v1.LostCommits
-	103, // 229: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
-	103, // 230: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
-	103, // 231: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
-	103, // 232: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
-	103, // 233: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
-	99,  // 234: assent.v1.ClusterService.GrowCluster:output_type -> assent.v1.GrowClusterResponse
-	103, // 235: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
-	103, // 236: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
-	108, // 237: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
-	111, // 238: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
-	194, // [194:239] is the sub-list for method output_type
-	149, // [149:194] is the sub-list for method input_type
-	149, // [149:149] is the sub-list for extension type_name
-	149, // [149:149] is the sub-list for extension extendee
-	0,   // [0:149] is the sub-list for field type_name
+	20,  // 11: assent.v1.BeginTransactionRequest.operations:type_name -> assent.v1.StepOperation
+	20,  // 12: assent.v1.EnlistOperationsRequest.operations:type_name -> assent.v1.StepOperation
+	21,  // 13: assent.v1.EnlistOperationsRequest.locks:type_name -> assent.v1.ServiceLock
+	36,  // 14: assent.v1.StepOperation.locks:type_name -> assent.v1.Lock
+	0,   // 15: assent.v1.StepOperation.when:type_name -> assent.v1.When
+	127, // 16: assent.v1.StepOperation.after:type_name -> google.protobuf.ListValue
+	126, // 17: assent.v1.StepOperation.delay:type_name -> google.protobuf.Duration
+	1,   // 18: assent.v1.ServiceLock.mode:type_name -> assent.v1.LockMode
+	65,  // 19: assent.v1.EnlistOperationsResponse.transaction:type_name -> assent.v1.Transaction
+	21,  // 20: assent.v1.AcquireLocksRequest.locks:type_name -> assent.v1.ServiceLock
+	2,   // 21: assent.v1.CommitTransactionRequest.wait:type_name -> assent.v1.WaitMode
+	29,  // 22: assent.v1.ListLocksResponse.locks:type_name -> assent.v1.LockInfo
+	30,  // 23: assent.v1.LockInfo.holders:type_name -> assent.v1.LockOwner
+	30,  // 24: assent.v1.LockInfo.waiters:type_name -> assent.v1.LockOwner
+	128, // 25: assent.v1.LockOwner.age:type_name -> google.protobuf.Timestamp
+	128, // 26: assent.v1.LockOwner.since:type_name -> google.protobuf.Timestamp
+	33,  // 27: assent.v1.ListDeadlocksResponse.deadlocks:type_name -> assent.v1.Deadlock
+	128, // 28: assent.v1.Deadlock.at:type_name -> google.protobuf.Timestamp
+	34,  // 29: assent.v1.Deadlock.cycle:type_name -> assent.v1.DeadlockWait
+	36,  // 30: assent.v1.Operation.locks:type_name -> assent.v1.Lock
+	0,   // 31: assent.v1.Operation.when:type_name -> assent.v1.When
+	127, // 32: assent.v1.Operation.after:type_name -> google.protobuf.ListValue
+	126, // 33: assent.v1.Operation.delay:type_name -> google.protobuf.Duration
+	1,   // 34: assent.v1.Lock.mode:type_name -> assent.v1.LockMode
+	3,   // 35: assent.v1.KeyOutcome.state:type_name -> assent.v1.KeyState
+	65,  // 36: assent.v1.KeyOutcome.transaction:type_name -> assent.v1.Transaction
+	128, // 37: assent.v1.KeyOutcome.known_since:type_name -> google.protobuf.Timestamp
+	126, // 38: assent.v1.ListTransactionsRequest.older_than:type_name -> google.protobuf.Duration
+	65,  // 39: assent.v1.ListTransactionsResponse.transactions:type_name -> assent.v1.Transaction
+	42,  // 40: assent.v1.ListTransactionsResponse.history:type_name -> assent.v1.HistoryCoverage
+	128, // 41: assent.v1.HistoryCoverage.complete_since:type_name -> google.protobuf.Timestamp
+	43,  // 42: assent.v1.HistoryCoverage.gaps:type_name -> assent.v1.HistoryGap
+	128, // 43: assent.v1.HistoryGap.from:type_name -> google.protobuf.Timestamp
+	128, // 44: assent.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
+	65,  // 45: assent.v1.ExportHistoryResponse.transactions:type_name -> assent.v1.Transaction
+	43,  // 46: assent.v1.ExportHistoryResponse.skipped:type_name -> assent.v1.HistoryGap
+	42,  // 47: assent.v1.ExportHistoryResponse.history:type_name -> assent.v1.HistoryCoverage
+	49,  // 48: assent.v1.HistoryStatus.nodes:type_name -> assent.v1.NodeHistory
+	4,   // 49: assent.v1.NodeHistory.state:type_name -> assent.v1.HistoryState
+	126, // 50: assent.v1.NodeHistory.max_age:type_name -> google.protobuf.Duration
+	128, // 51: assent.v1.NodeHistory.oldest_at:type_name -> google.protobuf.Timestamp
+	128, // 52: assent.v1.NodeHistory.trimmed_at:type_name -> google.protobuf.Timestamp
+	128, // 53: assent.v1.NodeHistory.complete_since:type_name -> google.protobuf.Timestamp
+	43,  // 54: assent.v1.NodeHistory.gaps:type_name -> assent.v1.HistoryGap
+	128, // 55: assent.v1.NodeHistory.keys_known_since:type_name -> google.protobuf.Timestamp
+	126, // 56: assent.v1.NodeHistory.key_period:type_name -> google.protobuf.Duration
+	128, // 57: assent.v1.NodeHistory.keys_rejected_until:type_name -> google.protobuf.Timestamp
+	5,   // 58: assent.v1.ResolveTransactionRequest.after_commit:type_name -> assent.v1.AfterCommit
+	9,   // 59: assent.v1.SettleBranchRequest.outcome:type_name -> assent.v1.Outcome
+	65,  // 60: assent.v1.RepairReservationResponse.transaction:type_name -> assent.v1.Transaction
+	61,  // 61: assent.v1.ListRecoveryResponse.entries:type_name -> assent.v1.RecoveryEntry
+	65,  // 62: assent.v1.RecoveryEntry.transaction:type_name -> assent.v1.Transaction
+	62,  // 63: assent.v1.RecoveryEntry.records:type_name -> assent.v1.DatabaseRecord
+	65,  // 64: assent.v1.RetryBranchResponse.transaction:type_name -> assent.v1.Transaction
+	6,   // 65: assent.v1.Transaction.state:type_name -> assent.v1.TransactionState
+	66,  // 66: assent.v1.Transaction.abort:type_name -> assent.v1.Abort
+	67,  // 67: assent.v1.Transaction.branches:type_name -> assent.v1.Branch
+	126, // 68: assent.v1.Transaction.timeout:type_name -> google.protobuf.Duration
+	69,  // 69: assent.v1.Transaction.waits_for:type_name -> assent.v1.LockWait
+	128, // 70: assent.v1.Transaction.began_at:type_name -> google.protobuf.Timestamp
+	128, // 71: assent.v1.Transaction.granted_at:type_name -> google.protobuf.Timestamp
+	128, // 72: assent.v1.Transaction.decided_at:type_name -> google.protobuf.Timestamp
+	128, // 73: assent.v1.Transaction.ended_at:type_name -> google.protobuf.Timestamp
+	126, // 74: assent.v1.Transaction.idle_timeout:type_name -> google.protobuf.Duration
+	128, // 75: assent.v1.Transaction.age:type_name -> google.protobuf.Timestamp
+	117, // 76: assent.v1.Transaction.labels:type_name -> assent.v1.Transaction.LabelsEntry
+	21,  // 77: assent.v1.Transaction.keys:type_name -> assent.v1.ServiceLock
+	118, // 78: assent.v1.Transaction.lock_partitions:type_name -> assent.v1.Transaction.LockPartitionsEntry
+	128, // 79: assent.v1.Transaction.ready_at:type_name -> google.protobuf.Timestamp
+	16,  // 80: assent.v1.Transaction.mark:type_name -> assent.v1.Mark
+	119, // 81: assent.v1.Transaction.lock_partition_depths:type_name -> assent.v1.Transaction.LockPartitionDepthsEntry
+	7,   // 82: assent.v1.Branch.state:type_name -> assent.v1.BranchState
+	8,   // 83: assent.v1.Branch.vote:type_name -> assent.v1.Vote
+	9,   // 84: assent.v1.Branch.hazard:type_name -> assent.v1.Outcome
+	128, // 85: assent.v1.Branch.retry_at:type_name -> google.protobuf.Timestamp
+	68,  // 86: assent.v1.Branch.settlement:type_name -> assent.v1.Settlement
+	0,   // 87: assent.v1.Branch.when:type_name -> assent.v1.When
+	128, // 88: assent.v1.Branch.failing_since:type_name -> google.protobuf.Timestamp
+	9,   // 89: assent.v1.Settlement.outcome:type_name -> assent.v1.Outcome
+	128, // 90: assent.v1.Settlement.at:type_name -> google.protobuf.Timestamp
+	73,  // 91: assent.v1.PutServiceRequest.http:type_name -> assent.v1.HttpEndpoints
+	10,  // 92: assent.v1.PutServiceRequest.capabilities:type_name -> assent.v1.Capability
+	11,  // 93: assent.v1.PutServiceRequest.isolation:type_name -> assent.v1.Isolation
+	74,  // 94: assent.v1.PutServiceRequest.limits:type_name -> assent.v1.ServiceLimits
+	120, // 95: assent.v1.PutServiceRequest.actions:type_name -> assent.v1.PutServiceRequest.ActionsEntry
+	121, // 96: assent.v1.PutServiceRequest.operations:type_name -> assent.v1.PutServiceRequest.OperationsEntry
+	122, // 97: assent.v1.Declaration.params:type_name -> assent.v1.Declaration.ParamsEntry
+	36,  // 98: assent.v1.Declaration.locks:type_name -> assent.v1.Lock
+	126, // 99: assent.v1.Action.timeout:type_name -> google.protobuf.Duration
+	123, // 100: assent.v1.Action.params:type_name -> assent.v1.Action.ParamsEntry
+	36,  // 101: assent.v1.Action.locks:type_name -> assent.v1.Lock
+	129, // 102: assent.v1.Action.done_bodies:type_name -> google.protobuf.Struct
+	129, // 103: assent.v1.Action.refused_bodies:type_name -> google.protobuf.Struct
+	129, // 104: assent.v1.Action.undone_bodies:type_name -> google.protobuf.Struct
+	129, // 105: assent.v1.Action.undo_request:type_name -> google.protobuf.Struct
+	126, // 106: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
+	126, // 107: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
+	73,  // 108: assent.v1.Service.http:type_name -> assent.v1.HttpEndpoints
+	10,  // 109: assent.v1.Service.capabilities:type_name -> assent.v1.Capability
+	11,  // 110: assent.v1.Service.isolation:type_name -> assent.v1.Isolation
+	74,  // 111: assent.v1.Service.limits:type_name -> assent.v1.ServiceLimits
+	12,  // 112: assent.v1.Service.state:type_name -> assent.v1.ServiceState
+	128, // 113: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
+	128, // 114: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
+	86,  // 115: assent.v1.Service.health:type_name -> assent.v1.ServiceHealth
+	124, // 116: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
+	76,  // 117: assent.v1.Service.instances:type_name -> assent.v1.Instance
+	125, // 118: assent.v1.Service.operations:type_name -> assent.v1.Service.OperationsEntry
+	128, // 119: assent.v1.Instance.updated_at:type_name -> google.protobuf.Timestamp
+	128, // 120: assent.v1.Instance.renewed_at:type_name -> google.protobuf.Timestamp
+	77,  // 121: assent.v1.Instance.health:type_name -> assent.v1.InstanceHealth
+	128, // 122: assent.v1.InstanceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	126, // 123: assent.v1.RenewInstanceResponse.renew_after:type_name -> google.protobuf.Duration
+	65,  // 124: assent.v1.LostCommits.transactions:type_name -> assent.v1.Transaction
+	128, // 125: assent.v1.LostCommits.compared_at:type_name -> google.protobuf.Timestamp
+	128, // 126: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
+	128, // 127: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	128, // 128: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
+	128, // 129: assent.v1.ServiceHealth.messages_failing_since:type_name -> google.protobuf.Timestamp
+	75,  // 130: assent.v1.ListServicesResponse.services:type_name -> assent.v1.Service
+	75,  // 131: assent.v1.WakeServiceResponse.service:type_name -> assent.v1.Service
+	100, // 132: assent.v1.GrowClusterResponse.changes:type_name -> assent.v1.GrowthChange
+	104, // 133: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
+	105, // 134: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
+	13,  // 135: assent.v1.ClusterNode.state:type_name -> assent.v1.NodeState
+	106, // 136: assent.v1.ShardPlacement.lagging:type_name -> assent.v1.LaggingVoter
+	109, // 137: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
+	128, // 138: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
+	128, // 139: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
+	112, // 140: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
+	126, // 141: assent.v1.ListFindingsResponse.keys_kept_for:type_name -> google.protobuf.Duration
+	128, // 142: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
+	113, // 143: assent.v1.Finding.affected:type_name -> assent.v1.Affected
+	128, // 144: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
+	114, // 145: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
+	72,  // 146: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
+	71,  // 147: assent.v1.PutServiceRequest.OperationsEntry.value:type_name -> assent.v1.Declaration
+	72,  // 148: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
+	71,  // 149: assent.v1.Service.OperationsEntry.value:type_name -> assent.v1.Declaration
+	14,  // 150: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
+	17,  // 151: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
+	19,  // 152: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
+	23,  // 153: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
+	24,  // 154: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
+	25,  // 155: assent.v1.TransactionService.OrderTransaction:input_type -> assent.v1.OrderTransactionRequest
+	26,  // 156: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
+	27,  // 157: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
+	31,  // 158: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
+	37,  // 159: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
+	38,  // 160: assent.v1.TransactionService.GetKeyOutcome:input_type -> assent.v1.GetKeyOutcomeRequest
+	40,  // 161: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
+	44,  // 162: assent.v1.TransactionService.ExportHistory:input_type -> assent.v1.ExportHistoryRequest
+	46,  // 163: assent.v1.TransactionService.GetHistoryStatus:input_type -> assent.v1.GetHistoryStatusRequest
+	47,  // 164: assent.v1.TransactionService.AcceptHistoryLoss:input_type -> assent.v1.AcceptHistoryLossRequest
+	50,  // 165: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
+	51,  // 166: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
+	52,  // 167: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
+	53,  // 168: assent.v1.TransactionService.RetryBranch:input_type -> assent.v1.RetryBranchRequest
+	54,  // 169: assent.v1.TransactionService.RepublishMessage:input_type -> assent.v1.RepublishMessageRequest
+	55,  // 170: assent.v1.TransactionService.RepairReservation:input_type -> assent.v1.RepairReservationRequest
+	57,  // 171: assent.v1.TransactionService.CheckOrphan:input_type -> assent.v1.CheckOrphanRequest
+	59,  // 172: assent.v1.TransactionService.ListRecovery:input_type -> assent.v1.ListRecoveryRequest
+	63,  // 173: assent.v1.TransactionService.FinishOrphans:input_type -> assent.v1.FinishOrphansRequest
+	70,  // 174: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
+	87,  // 175: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
+	88,  // 176: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
+	92,  // 177: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
+	90,  // 178: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
+	78,  // 179: assent.v1.RegistryService.RenewInstance:input_type -> assent.v1.RenewInstanceRequest
+	85,  // 180: assent.v1.RegistryService.RemoveInstance:input_type -> assent.v1.RemoveInstanceRequest
+	80,  // 181: assent.v1.RegistryService.AcceptBroker:input_type -> assent.v1.AcceptBrokerRequest
+	81,  // 182: assent.v1.RegistryService.VerifyService:input_type -> assent.v1.VerifyServiceRequest
+	82,  // 183: assent.v1.RegistryService.ListLostCommits:input_type -> assent.v1.ListLostCommitsRequest
+	83,  // 184: assent.v1.RegistryService.ResolveLostCommits:input_type -> assent.v1.ResolveLostCommitsRequest
+	93,  // 185: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
+	94,  // 186: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
+	95,  // 187: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
+	96,  // 188: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
+	97,  // 189: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
+	98,  // 190: assent.v1.ClusterService.GrowCluster:input_type -> assent.v1.GrowClusterRequest
+	101, // 191: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
+	102, // 192: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
+	107, // 193: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
+	110, // 194: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
+	65,  // 195: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
+	65,  // 196: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
+	22,  // 197: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
+	65,  // 198: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
+	65,  // 199: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
+	65,  // 200: assent.v1.TransactionService.OrderTransaction:output_type -> assent.v1.Transaction
+	65,  // 201: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
+	28,  // 202: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
+	32,  // 203: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
+	65,  // 204: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
+	39,  // 205: assent.v1.TransactionService.GetKeyOutcome:output_type -> assent.v1.KeyOutcome
+	41,  // 206: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
+	45,  // 207: assent.v1.TransactionService.ExportHistory:output_type -> assent.v1.ExportHistoryResponse
+	48,  // 208: assent.v1.TransactionService.GetHistoryStatus:output_type -> assent.v1.HistoryStatus
+	48,  // 209: assent.v1.TransactionService.AcceptHistoryLoss:output_type -> assent.v1.HistoryStatus
+	65,  // 210: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
+	65,  // 211: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
+	65,  // 212: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
+	64,  // 213: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
+	64,  // 214: assent.v1.TransactionService.RepublishMessage:output_type -> assent.v1.RetryBranchResponse
+	56,  // 215: assent.v1.TransactionService.RepairReservation:output_type -> assent.v1.RepairReservationResponse
+	58,  // 216: assent.v1.TransactionService.CheckOrphan:output_type -> assent.v1.CheckOrphanResponse
+	60,  // 217: assent.v1.TransactionService.ListRecovery:output_type -> assent.v1.ListRecoveryResponse
+	61,  // 218: assent.v1.TransactionService.FinishOrphans:output_type -> assent.v1.RecoveryEntry
+	75,  // 219: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
+	75,  // 220: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
+	89,  // 221: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
+	75,  // 222: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
+	91,  // 223: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
+	79,  // 224: assent.v1.RegistryService.RenewInstance:output_type -> assent.v1.RenewInstanceResponse
+	75,  // 225: assent.v1.RegistryService.RemoveInstance:output_type -> assent.v1.Service
+	75,  // 226: assent.v1.RegistryService.AcceptBroker:output_type -> assent.v1.Service
+	84,  // 227: assent.v1.RegistryService.VerifyService:output_type -> assent.v1.LostCommits
+	84,  // 228: assent.v1.RegistryService.ListLostCommits:output_type -> assent.v1.LostCommits
+	84,  // 229: assent.v1.RegistryService.ResolveLostCommits:output_type -> assent.v1.LostCommits
+	103, // 230: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
+	103, // 231: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
+	103, // 232: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
+	103, // 233: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
+	103, // 234: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
+	99,  // 235: assent.v1.ClusterService.GrowCluster:output_type -> assent.v1.GrowClusterResponse
+	103, // 236: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
+	103, // 237: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
+	108, // 238: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
+	111, // 239: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
+	195, // [195:240] is the sub-list for method output_type
+	150, // [150:195] is the sub-list for method input_type
+	150, // [150:150] is the sub-list for extension type_name
+	150, // [150:150] is the sub-list for extension extendee
+	0,   // [0:150] is the sub-list for field type_name
 }
 
 func init() { file_assent_v1_assent_proto_init() }

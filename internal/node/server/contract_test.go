@@ -175,7 +175,9 @@ func TestInvalidRequestsAreRejectedWithFieldAndHint(t *testing.T) {
 
 		{"begin by a bad id", "POST", "/v1/transactions:begin", `{"id":"42"}`, 400, "INVALID_ID", "id"},
 		{"begin of a bad retry", "POST", "/v1/transactions:begin", `{"retry_of":"42"}`, 400, "INVALID_ID", "retry_of"},
-		{"begin with operations", "POST", "/v1/transactions:begin", `{"operations":[]}`, 400, "UNKNOWN_FIELD", "operations"},
+		{"begin with operations", "POST", "/v1/transactions:begin", `{"operations":[{"service":"a","when":"own"},{"service":"b","payload":1}]}`, 400, "INVALID_FIELD", "operations[1].when"},
+		{"begin with a bad key", "POST", "/v1/transactions:begin", `{"operations":[{"service":"a","when":"own","locks":[{"key":""}]}]}`, 400, "INVALID_KEY", "operations[0].locks[0].key"},
+		{"begin with a branch and a check", "POST", "/v1/transactions:begin", `{"operations":[{"service":"a","when":"own"}],"check":{"service":"a","action":"b","payload":1}}`, 409, "ONLY_AFTER_COMMIT", "operations"},
 		{"begin for too long", "POST", "/v1/transactions:begin", `{"timeout":"61m"}`, 400, "INVALID_DURATION", "timeout"},
 		{"begin for too short", "POST", "/v1/transactions:begin", `{"timeout":"1ms"}`, 400, "INVALID_DURATION", "timeout"},
 		{"idle too short", "POST", "/v1/transactions:begin", `{"idle_timeout":"99ms"}`, 400, "INVALID_DURATION", "idle_timeout"},

@@ -26,6 +26,7 @@ func TestEveryServiceNamedIsChecked(t *testing.T) {
 		{"submit", "ledger-b", "POST /v1/transactions:begin", `{"check":{"service":"NAME","action":"a","payload":1}}`},
 		{"submit", "ledger-b", "POST " + someTransaction + "/operations", `{"step_key":"k","operations":[` + op + `,{"service":"NAME","action":"a","payload":1}]}`},
 		{"submit", "ledger-b", "POST " + someTransaction + "/operations", `{"step":1,"operations":[` + op + `],` + lock + `}`},
+		{"submit", "ledger-b", "POST /v1/transactions:begin", `{"operations":[{"service":"ledger-a","when":"own"},{"service":"NAME","when":"own"}]}`},
 		{"submit", "ledger-b", "POST " + someTransaction + "/locks", `{"step":1,` + lock + `}`},
 		{"register", "ledger-a", "PUT /v1/services/NAME", goodPut},
 		{"register", "ledger-a", "GET /v1/services/NAME", ""},

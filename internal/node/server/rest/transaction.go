@@ -109,6 +109,8 @@ type Transaction struct {
 	LockPartitions      map[string]uint32 `json:"lock_partitions,omitempty"`       // only in the response to a submission
 	LockPartitionDepths map[string]uint32 `json:"lock_partition_depths,omitempty"` // likewise
 	Warnings            []string          `json:"warnings,omitempty"`              // only in the response to a submission or a begin
+
+	Tickets []jsontext.Value `json:"tickets,omitempty"` // only in the response to a begin with own branches
 }
 
 // Abort says why a transaction aborted.
