@@ -31,8 +31,8 @@ func placeOrder(ctx context.Context, client *assent.Client, db *sql.DB, id strin
 				return err
 			}
 			return tx.Defer(ctx, "bank", map[string]any{"op": "debit", "account": 1, "amount": price})
-		}, assent.Exclusive("orders/"+id))
-	})
+		})
+	}, assent.WithBranch(shop, assent.Exclusive("orders/"+id)))
 }
 
 func reserveHandler(client *assent.Client, db *sql.DB) http.HandlerFunc {
