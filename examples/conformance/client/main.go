@@ -48,6 +48,7 @@ type request struct {
 	Own           *struct {
 		Service string
 		Locks   []assent.Lock
+		Named   bool
 	}
 	Join           *string
 	IdempotencyKey *string `json:"idempotency_key"`
@@ -102,7 +103,7 @@ func serve(ctx context.Context, databaseURL string, in io.Reader, out io.Writer,
 	requests, responses := json.NewDecoder(in), json.NewEncoder(out)
 	features := []string{
 		"submit", "run", "get", "labels", "order", "big_integers", "own", "join", "join_steps", "bounded_pool",
-		"idempotency_keys", "bounded_retries", "cancel", "stop_on_abort", "codes", "positions",
+		"idempotency_keys", "bounded_retries", "cancel", "stop_on_abort", "codes", "positions", "named_branches",
 	}
 	if err := responses.Encode(map[string][]string{"features": features}); err != nil {
 		return err
@@ -232,6 +233,9 @@ func (c *call) options() []assent.Option {
 	}
 	if c.IdempotencyKey != nil {
 		options = append(options, assent.WithIdempotencyKey(*c.IdempotencyKey))
+	}
+	if c.Own != nil && c.Own.Named {
+		options = append(options, assent.WithBranch(c.ownDatabase(), c.Own.Locks...))
 	}
 	return options
 }

@@ -63,7 +63,7 @@ func TestGoClientConformsAndPlantedFaultsFail(t *testing.T) {
 			return serve(ctx, databaseURL, stdin, stdout, f.handle)
 		}
 		needed := ""
-		if strings.Contains(f.fails, "own:") || strings.Contains(f.fails, "join:") {
+		if strings.Contains(f.fails, "own:") || strings.Contains(f.fails, "join:") || strings.Contains(f.fails, "named:") {
 			needed = dsn
 		}
 		slots <- struct{}{}
@@ -215,7 +215,7 @@ func eachOperation(change func(*operation)) func(context.Context, *sql.DB, *requ
 var faults = []fault{
 	{
 		name:  "never retries",
-		fails: `is abandoned|are skipped|temporary errors|brief overload|a lost \w+ (request|response) is retried|STEP_PENDING|undecided state|clock is corrected|get and rollback|own: a lost`,
+		fails: `is abandoned|are skipped|temporary errors|brief overload|a lost \w+ (request|response) is retried|STEP_PENDING|undecided state|clock is corrected|get and rollback|(own|named): a lost`,
 		exchange: func(x *exchange) {
 			ctx, cancel := context.WithTimeout(x.req.Context(), time.Second)
 			defer cancel()
@@ -273,7 +273,7 @@ var faults = []fault{
 		x.received = strings.ReplaceAll(x.received, "UNAUTHENTICATED", "STEP_CONFLICT")
 	}},
 	{name: "sends no heartbeats", fails: `heartbeats`, exchange: omits("/heartbeat")},
-	{name: "never rolls back", fails: `failing function|own: local work is rolled back if|join: (a failure after|a second|a rejected)`, exchange: omits("/rollback")},
+	{name: "never rolls back", fails: `failing function|(own|named): local work is rolled back if|named: a call that is canceled|join: (a failure after|a second|a rejected)`, exchange: omits("/rollback")},
 	{name: "abandons a canceled call", fails: `(run:|own:) a call that is canceled (in a|at its (begin|\w+ step|commit's request))`, exchange: func(x *exchange) {
 		if strings.Contains(x.body, `"wait":"none"`) {
 			x.fail()
@@ -290,6 +290,26 @@ var faults = []fault{
 			x.send()
 		}
 	}},
+	{name: "asks again after the commit", fails: `own: the commit takes one`, exchange: func(x *exchange) {
+		if x.send(); strings.HasSuffix(x.req.URL.Path, "/commit") {
+			x.body = `{"wait":"completed"}`
+			x.send()
+			x.send()
+		}
+	}},
+	{name: "locks at one service in each step", fails: `at several services`, request: func(_ context.Context, _ *sql.DB, r *request) {
+		locks := r.Run[0].Lock
+		r.Run = append([]step{{Lock: locks[:1]}, {Lock: locks[1:]}}, r.Run[1:]...)
+	}},
+	{
+		name: "does not name branches", fails: `^named: (a transaction takes|a retry names|a begin that|an old node|a rejected begin)`,
+		request: func(_ context.Context, _ *sql.DB, r *request) { r.Own.Named = false },
+	},
+	{name: "numbers its steps from 1 after a named branch", fails: `^named: later steps`, exchange: func(x *exchange) {
+		x.body = regexp.MustCompile(`"step":\d+`).ReplaceAllString(x.body, `"step":1`)
+		x.send()
+	}},
+	{name: "commits without a ticket", fails: `^named: a response without a ticket`, response: func(r *response) { r.Outcome = "committed" }},
 	{name: "drops locks", fails: `a commit is reported`, request: eachOperation(func(op *operation) { op.Locks = nil })},
 	{name: "drops order keys", fails: `order keys`, request: eachOperation(func(op *operation) { op.Order = "" })},
 	{name: "drops NUL", fails: `text arrives`, request: eachOperation(func(op *operation) { op.Payload = bytes.ReplaceAll(op.Payload, []byte(`\u0000`), nil) })},

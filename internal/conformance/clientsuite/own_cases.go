@@ -47,6 +47,13 @@ var ownCases = []clientCase{
 	{name: "own: a transaction may have only local work", doc: ownDoc, needs: owns, run: func(s *scene) {
 		s.play(s.own("add"), committed)
 	}},
+	{name: "own: the commit takes one request", doc: runDoc, needs: owns, run: func(s *scene) {
+		s.playOneCommit(s.own("add"))
+	}},
+	{name: "own: a lost response to the commit is requested again", doc: runDoc, needs: owns, run: func(s *scene) {
+		s.inject(once(commitRequest, (*exchange).loseResponse))
+		equal(s, "tries", s.play(s.own("add"), committed).Tries, 1)
+	}},
 	{name: "own: local work is rolled back after a no vote", doc: ownDoc, needs: owns, run: func(s *scene) {
 		got := s.play(s.own("add", step{Defer: s.scripted(s.op(bank), script{refuse: true})}), aborted)
 		equal(s, "the service", got.Service, bank)

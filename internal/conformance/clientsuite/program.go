@@ -69,6 +69,7 @@ type submission struct {
 type ownBranch struct {
 	Service string `json:"service"`
 	Locks   []lock `json:"locks"`
+	Named   bool   `json:"named,omitempty"`
 }
 
 type operation struct {
@@ -125,6 +126,7 @@ type response struct {
 	Position *int              `json:"position"`
 	Service  string            `json:"service"`
 	State    string            `json:"state"`
+	Message  string            `json:"message"`
 	Tries    int               `json:"tries"`
 	Results  []json.RawMessage `json:"results"`
 }

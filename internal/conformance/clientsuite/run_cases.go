@@ -35,6 +35,14 @@ var heartbeatCase = clientCase{name: "run: heartbeats outlast the idle timeout",
 // runCases are about interactive transactions.
 var runCases = []clientCase{
 	{name: "run: every kind of step commits", doc: requestsDoc, needs: runs, run: (*scene).playEveryStep},
+	{name: "run: one step locks keys at several services", doc: runDoc, needs: runs, run: func(s *scene) {
+		locks := []lock{{Service: bank, Key: newMarker(), Mode: "shared"}, {Service: shop, Key: newMarker(), Mode: "exclusive"}}
+		s.play(run(step{Lock: locks}, step{Defer: s.op(bank)}), committed)
+		steps := s.requests(locksRequest)
+		if len(steps) == 0 || !strings.Contains(steps[0].body, locks[0].Key) || !strings.Contains(steps[0].body, locks[1].Key) {
+			s.Fatalf("the first lock step does not have both keys")
+		}
+	}},
 	{name: "run: a failing function is rolled back", doc: runDoc, needs: runs, run: func(s *scene) {
 		s.rollsBack(run(step{Now: s.op(bank)}, step{Act: s.action("book")}, step{AfterCommit: s.action("mail")}, step{Throw: "out of stock"}))
 	}},

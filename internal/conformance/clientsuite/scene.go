@@ -238,6 +238,7 @@ type view struct {
 	Abort    struct{ Reason string }
 	Labels   map[string]string
 	Branches []struct{ Service, When, Order string }
+	WaitsFor *struct{} `json:"waits_for"`
 
 	IdempotencyKey string `json:"idempotency_key"`
 }

@@ -21,7 +21,7 @@ import (
 // features are those that a program can declare.
 var features = []string{
 	"submit", "run", "get", "labels", "order", "big_integers", "own", "join", "join_steps", "bounded_pool", "codes", "positions",
-	keysFeature, overloadFeature, cancelFeature, stopFeature,
+	keysFeature, overloadFeature, cancelFeature, stopFeature, namedFeature,
 }
 
 // The sections of the documentation that state the requirements.
@@ -35,6 +35,7 @@ const (
 	keysDoc     = doc + "idempotency-keys"
 	cancelDoc   = doc + "aborts-and-cancellation"
 	ownDoc      = doc + "own-branches"
+	namedDoc    = doc + "named-branches"
 )
 
 // clientCase is one case. needs lists the features that the program must declare.
@@ -48,7 +49,7 @@ type clientCase struct {
 // allCases begins with the cases that wait longest, so that the others run meanwhile.
 func allCases() []clientCase {
 	return slices.Concat(waitingCases(), overloadCases(), stopCases, idempotencyCases(), decisionCases(), cancelCases(),
-		submitCases, runCases, lossCases(), joinCases, poolCases, ownCases)
+		submitCases, runCases, lossCases(), joinCases, namedCases, poolCases(), ownCases)
 }
 
 // Cases returns all cases, for listing them. None of them can run.
