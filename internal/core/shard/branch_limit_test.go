@@ -43,7 +43,7 @@ func TestExecuteCarriesTheAgeOfTheFirstAttempt(t *testing.T) {
 	ageMs := d.s.State().Get(first).BeganMs
 	check := func(when string, id txnid.ID) {
 		t.Helper()
-		if c := d.calls[len(d.calls)-1]; c.ID != id || c.Phase != PhaseExecute || c.Term != d.term || c.AgeMs != ageMs || ageMs == 0 {
+		if c := d.calls[len(d.calls)-1]; c.ID != id || c.Phase != PhaseExecute || c.Term != d.term || c.FirstBeganMs != ageMs || ageMs == 0 {
 			t.Errorf("%s: %+v, want an execute with the age %d", when, c, ageMs)
 		}
 	}
