@@ -128,7 +128,7 @@ func TestRefusalOfAnEarlyOperationAbortsAtTheLaterStep(t *testing.T) {
 	d.open(id)
 	d.operate(id, 1, txn.EnlistOp{Payload: []byte("1")})
 	read := d.operate(id, 2, txn.EnlistOp{Payload: []byte("2"), Now: true})
-	d.respond(CallDone{Response: Refused, Position: refusal.At(0)})
+	d.respond(CallDone{Response: Refused, Detail: refusal.Detail{Position: refusal.At(0)}})
 	if a := d.replies[read].View.Txn.Abort; a == nil || a.Reason != reason.ExecuteRefused || a.Position != refusal.At(0) {
 		t.Errorf("abort = %+v", a)
 	}

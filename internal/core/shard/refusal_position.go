@@ -5,6 +5,13 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/refusal"
 )
 
+// refusalAt returns the detail of a service's refusal, with a validated position, or 0, in place of the one that it has named.
+func refusalAt(ev *CallDone, position refusal.Position) refusal.Detail {
+	detail := ev.Detail
+	detail.Position = position
+	return detail
+}
+
 // refusedOperation returns the position of the operation that a service has refused, or 0 if that is unknown. The call
 // carried the operations in [first, end). If it carried only one operation, the service need not name the position. A
 // conflict with another transaction also yields 0, because no operation is at fault.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/core/lock"
 	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/refusal"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
@@ -41,7 +42,7 @@ func TestTailDecidesNothing(t *testing.T) {
 	commit := func(branches ...uint32) []byte {
 		return AppendCommit(nil, Commit{ID: id, Enlisted: uint32(len(branches)), Yes: branches})
 	}
-	abort := AppendAbort(nil, AbortCmd{ID: id, Reason: reason.Timeout, Code: "late"})
+	abort := AppendAbort(nil, AbortCmd{ID: id, Reason: reason.Timeout, Detail: refusal.Detail{Code: "late"}})
 	ack := func(branch uint32, f BranchStatus) []byte {
 		return AppendAck(nil, Ack{ID: id, Branch: branch, Status: f})
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/core/lock"
 	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/refusal"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
@@ -72,7 +73,9 @@ func level12State(t testing.TB) *State {
 
 // level13State has the code of a refusal, and the zones of a member and an instance.
 func level13State(t testing.TB) *State {
-	refused := AbortCmd{ID: testID(1), Reason: reason.VotedNo, Message: "none left", Service: "bank", Code: "sold_out"}
+	refused := AbortCmd{
+		ID: testID(1), Reason: reason.VotedNo, Message: "none left", Service: "bank", Detail: refusal.Detail{Code: "sold_out"},
+	}
 	s := withEntry(t, New(0, 1), append(level13OfEach(), openCommand(refused.ID), AppendAbort(nil, refused))...)
 	if s.Get(refused.ID).Abort.Code != refused.Code {
 		t.Fatalf("a record was ignored:\n%s", s)
@@ -83,7 +86,9 @@ func level13State(t testing.TB) *State {
 // level14State has the position of a refusal, the extent of a restored backup, and a local commit that the backup lacks.
 func level14State(t testing.TB) *State {
 	s := level12State(t) // has the service shop, and the local commits 1 to 3
-	refused := AbortCmd{ID: testID(4), Reason: reason.VotedNo, Message: "none left", Service: "shop", Code: "sold_out", Position: 2}
+	refused := AbortCmd{
+		ID: testID(4), Reason: reason.VotedNo, Message: "none left", Service: "shop", Detail: refusal.Detail{Code: "sold_out", Position: 2},
+	}
 	generation := s.Service("shop").Generation
 	lacked := &Compared{Service: "shop", Generation: generation, Run: NoRun, Lost: []txnid.ID{testID(8)}, Aborted: true, Unknown: true}
 	s = withEntry(t, s, append(level14OfEach(), openCommand(refused.ID), AppendAbort(nil, refused), AppendCompared(nil, lacked))...)

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/assent-tx/assent/internal/protocol/refusal"
 )
 
 func level12OfEach() [][]byte {
@@ -15,14 +17,14 @@ func level12OfEach() [][]byte {
 
 func level13OfEach() [][]byte {
 	return [][]byte{
-		AppendLevel(nil, LevelRefusalCodes), AppendAbort(nil, AbortCmd{Code: "sold_out"}),
+		AppendLevel(nil, LevelRefusalCodes), AppendAbort(nil, AbortCmd{Detail: refusal.Detail{Code: "sold_out"}}),
 		AppendPutMember(nil, &Member{ID: "n1@1", Name: "n1", Zone: "a"}), bankAt("a", withTraits("z1")),
 	}
 }
 
 func level14OfEach() [][]byte {
 	return [][]byte{
-		AppendLevel(nil, LevelRefusalPositions), AppendAbort(nil, AbortCmd{Code: "sold_out", Position: 2}),
+		AppendLevel(nil, LevelRefusalPositions), AppendAbort(nil, AbortCmd{Detail: refusal.Detail{Code: "sold_out", Position: 2}}),
 		AppendCompared(nil, &Compared{Aborted: true, Unknown: true}),
 	}
 }

@@ -43,9 +43,8 @@ type Call struct {
 type Response struct {
 	Value     string
 	Reason    string // of a No
-	Code      string
-	Position  refusal.Position
 	Retryable bool
+	refusal.Detail
 }
 
 // Step is a transition. Its Response may be sent only once Row is durable.
@@ -92,8 +91,7 @@ func begin(c Call) Step {
 	case c.Verdict.Value == No && c.Retried:
 		return Step{Response: c.Verdict}
 	case c.Verdict.Value == No:
-		s.Row.Reason, s.Row.Code, s.Row.Retryable = c.Verdict.Reason, c.Verdict.Code, c.Verdict.Retryable
-		s.Row.Position = c.Verdict.Position
+		s.Row.Reason, s.Row.Retryable, s.Row.Detail = c.Verdict.Reason, c.Verdict.Retryable, c.Verdict.Detail
 	case c.Verdict.Value == ReadOnly:
 		s.Row.State = ReadOnly
 	case c.Mismatch != "":
@@ -168,7 +166,7 @@ func (r Row) vote() Response {
 	case ReadOnly:
 		return Response{Value: ReadOnly}
 	case Refused:
-		return Response{No, r.Reason, r.Code, r.Position, r.Retryable}
+		return Response{No, r.Reason, r.Retryable, r.Detail}
 	}
 	return no("the branch was rolled back")
 }

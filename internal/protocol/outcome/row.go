@@ -36,10 +36,9 @@ type Row struct {
 	State string
 	Stamp // the highest seen
 	Content
-	Reason    string           // of a refusal
-	Code      string           // of a refusal; may be empty
-	Position  refusal.Position // of the refused operation, if it is known
-	Retryable bool             // the refusal was caused by a conflict
+	Reason    string // of a refusal
+	Retryable bool   // the refusal was caused by a conflict
+	refusal.Detail
 }
 
 // Content identifies the work that a prepare requests.

@@ -98,7 +98,7 @@ func (p *Participant) prepare(ctx context.Context, c *rm.Call, mayReadOnly bool)
 		return indefinite(fmt.Sprintf("unknown vote %q", v.Vote))
 	case r.Kind == rm.No:
 		if v.Vote == "no" {
-			r.Code, r.Position, r.Retryable = refusal.Accept(v.Code), refusal.AtOptional(v.Position), v.Retryable
+			r.Detail, r.Retryable = acceptDetail(v.Code, v.Position), v.Retryable
 		}
 		return r
 	case len(v.Results) > rm.MaxResults:
@@ -126,7 +126,7 @@ func (p *Participant) execute(ctx context.Context, c *rm.Call) rm.Result {
 	case !x.Executed:
 		return rm.Result{
 			Kind: rm.Refused, Reason: rm.Printable(x.Reason, rm.MaxReasonBytes), Message: rm.Printable(x.Message, rm.MaxReasonBytes),
-			Code: refusal.Accept(x.Code), Position: refusal.AtOptional(x.Position), Retryable: x.Retryable,
+			Detail: acceptDetail(x.Code, x.Position), Retryable: x.Retryable,
 		}
 	case len(x.Results) != len(c.Operations): // results could not be matched to operations
 		return indefinite(fmt.Sprintf("execute returned %d results for %d operations", len(x.Results), len(c.Operations)))
@@ -193,6 +193,11 @@ func (p *Participant) list(ctx context.Context, after string) rm.Result {
 		}
 	}
 	return rm.Result{Kind: rm.Known, Listing: l}
+}
+
+// acceptDetail converts the fields of a refusal from the form of the SDK, and leaves out the invalid ones.
+func acceptDetail(code string, position *int) refusal.Detail {
+	return refusal.Detail{Code: refusal.Accept(code), Position: refusal.AtOptional(position)}
 }
 
 func indefinite(reason string) rm.Result { return rm.Failed(failure.Other, reason) }

@@ -30,7 +30,7 @@ func decodePrepare(status int, body []byte, mayReadOnly bool) rm.Result {
 		if a.reason != nil {
 			reason = rm.Printable(*a.reason, rm.MaxReasonBytes)
 		}
-		return rm.Result{Kind: rm.No, Reason: reason, Code: a.code, Position: a.position, Retryable: a.retryable != nil && *a.retryable}
+		return rm.Result{Kind: rm.No, Reason: reason, Detail: a.detail, Retryable: a.retryable != nil && *a.retryable}
 	}
 	switch {
 	case status != http.StatusOK:
@@ -46,7 +46,7 @@ func decodePrepare(status int, body []byte, mayReadOnly bool) rm.Result {
 		return indefinite("answer to prepare has an unknown vote", body)
 	case r.Kind == rm.No:
 		if *a.vote == "no" {
-			r.Code, r.Position, r.Retryable = a.code, a.position, a.retryable != nil && *a.retryable
+			r.Detail, r.Retryable = a.detail, a.retryable != nil && *a.retryable
 		}
 		return r
 	case len(a.results) > rm.MaxResults:
@@ -84,7 +84,7 @@ func decodeExecute(status int, body []byte, operations int) rm.Result {
 	case a.executed == nil:
 		return indefinite("answer to execute does not say whether it was executed", body)
 	case !*a.executed:
-		r := rm.Result{Kind: rm.Refused, Reason: rm.ExecutionRefused, Code: a.code, Position: a.position}
+		r := rm.Result{Kind: rm.Refused, Reason: rm.ExecutionRefused, Detail: a.detail}
 		r.Retryable = a.retryable != nil && *a.retryable
 		if a.reason != nil {
 			r.Reason = rm.Printable(*a.reason, rm.MaxReasonBytes)

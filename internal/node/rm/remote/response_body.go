@@ -14,9 +14,8 @@ import (
 type responseBody struct {
 	vote, outcome, reason, message, execution *string
 	executed, retryable                       *bool
-	code                                      string           // empty if it is invalid
-	position                                  refusal.Position // unknown if it is invalid
-	results                                   [][]byte         // raw; they alias the body
+	detail                                    refusal.Detail // without its invalid fields
+	results                                   [][]byte       // raw; they alias the body
 }
 
 // parseResponseBody parses the known fields of a JSON object strictly, and ignores the others. Names are
@@ -47,11 +46,11 @@ func parseResponseBody(body []byte) (responseBody, error) {
 			return onceBool(&a.retryable, "retryable", value)
 		case "code": // some services send another kind of code, such as a number, which must not void their vote
 			if value[0] == '"' {
-				a.code = refusal.Accept(unquote(value))
+				a.detail.Code = refusal.Accept(unquote(value))
 			}
 		case "position": // as with a code, an invalid one does not void the vote
 			if index, err := strconv.Atoi(string(value)); err == nil {
-				a.position = refusal.At(index)
+				a.detail.Position = refusal.At(index)
 			}
 		case "results":
 			results, err := elements(value)

@@ -157,8 +157,8 @@ func (g *Generator) commit(t *txn.Txn) []byte {
 
 func (g *Generator) abort(id txnid.ID) []byte {
 	c := txn.AbortCmd{
-		ID: id, Reason: pick(g, reason.VotedNo, reason.Timeout, reason.ClientRollback, reason.Wounded), Message: "m",
-		Refused: g.chance(30), Code: rarely(g, "sold_out"), Position: rarely[refusal.Position](g, 1),
+		ID: id, Reason: pick(g, reason.VotedNo, reason.Timeout, reason.ClientRollback, reason.Wounded), Message: "m", Refused: g.chance(30),
+		Detail: refusal.Detail{Code: rarely(g, "sold_out"), Position: rarely[refusal.Position](g, 1)},
 	}
 	if c.Reason == reason.ClientRollback {
 		return g.audited(txn.AuditRollback, id.String(), txn.AppendAbort(nil, c))
