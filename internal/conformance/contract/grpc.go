@@ -6,6 +6,7 @@ import (
 	grpccodes "google.golang.org/grpc/codes"
 
 	"github.com/assent-tx/assent/internal/conformance"
+	"github.com/assent-tx/assent/internal/core/dispatch"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/rm/queue"
 	"github.com/assent-tx/assent/internal/protocol/failure"
@@ -19,9 +20,11 @@ var busyCodes = []grpccodes.Code{grpccodes.AlreadyExists, grpccodes.Aborted, grp
 func (in invocation) sendGRPC(phase string) (a response) {
 	suite := in.env.suite
 	c := &rm.Call{
-		Phase: actionPhases[phase], Cluster: in.cluster, Service: suite.target.Service, Action: in.target.Name,
-		Branch: in.number, Attempt: 1, Term: in.term, Token: in.token, Shards: 1, AfterCommit: in.afterCommit,
-		Operations: [][]byte{in.payloads[0]}, Result: in.result,
+		Phase: actionPhases[phase], Cluster: in.cluster, Branch: in.number, Shards: 1,
+		Request: dispatch.Request{
+			Service: suite.target.Service, Action: in.target.Name, Attempt: 1, Term: in.term, Token: in.token, AfterCommit: in.afterCommit,
+			Operations: [][]byte{in.payloads[0]}, Result: in.result,
+		},
 	}
 	c.Txn, _ = txnid.Parse(in.id)              // the suite has made this id
 	c.Forgotten, _ = txnid.Parse(in.forgotten) // zero if there is none

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/conformance"
+	"github.com/assent-tx/assent/internal/core/dispatch"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/rm/queue"
 	"github.com/assent-tx/assent/internal/node/rm/remote"
@@ -186,7 +187,10 @@ func asked(t *testing.T, cl rm.Caller, id txnid.ID, phase rm.Phase, base string)
 		end.StatusURL = base + "/status"
 	}
 	got := make(chan rm.Result, 1)
-	cl.Call(&rm.Call{Phase: phase, Cluster: strings.Repeat("c", 32), Service: "model", Txn: id, Branch: 1, Shards: 1, Operations: [][]byte{[]byte("1")}, Digest: sha256.Sum256([]byte("1"))},
+	cl.Call(&rm.Call{
+		Phase: phase, Cluster: strings.Repeat("c", 32), Txn: id, Branch: 1, Shards: 1,
+		Request: dispatch.Request{Service: "model", Operations: [][]byte{[]byte("1")}, Digest: sha256.Sum256([]byte("1"))},
+	},
 		end, func(r rm.Result) { got <- r })
 	switch r := <-got; r.Kind {
 	case rm.Contradicts, rm.Known:

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/assent-tx/assent/internal/core/dispatch"
 	"github.com/assent-tx/assent/internal/core/lock"
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/core/txn"
@@ -33,12 +34,12 @@ func TestCallsDoNotWaitForAnOutdatedInstance(t *testing.T) {
 	}{
 		"prepare":                     {shard.Call{Phase: shard.PhasePrepare}, false},
 		"prepare under the new locks": {shard.Call{Phase: shard.PhasePrepare, Version: 2}, true},
-		"do with locks":               {shard.Call{Phase: shard.PhaseDo, Action: "book"}, false},
-		"do without locks":            {shard.Call{Phase: shard.PhaseDo, Action: "check"}, true},
-		"undo":                        {shard.Call{Phase: shard.PhaseUndo, Action: "book"}, true},
-		"message":                     {shard.Call{Phase: shard.PhaseDo, Action: "book", AfterCommit: true}, true},
-		"execute in an open branch":   {shard.Call{Phase: shard.PhaseExecute, Opened: true}, true},
-		"prepare of an open branch":   {shard.Call{Phase: shard.PhasePrepare, Executed: 1}, true},
+		"do with locks":               {shard.Call{Phase: shard.PhaseDo, Request: dispatch.Request{Action: "book"}}, false},
+		"do without locks":            {shard.Call{Phase: shard.PhaseDo, Request: dispatch.Request{Action: "check"}}, true},
+		"undo":                        {shard.Call{Phase: shard.PhaseUndo, Request: dispatch.Request{Action: "book"}}, true},
+		"message":                     {shard.Call{Phase: shard.PhaseDo, Request: dispatch.Request{Action: "book", AfterCommit: true}}, true},
+		"execute in an open branch":   {shard.Call{Phase: shard.PhaseExecute, Request: dispatch.Request{Opened: true}}, true},
+		"prepare of an open branch":   {shard.Call{Phase: shard.PhasePrepare, Request: dispatch.Request{Executed: 1}}, true},
 	} {
 		c.call.Operations = [][]byte{[]byte(`{"op":"debit","id":1}`)}
 		if only := e.eligible(&c.call); (only == nil || slices.Contains(only, "new")) != c.want {

@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/assent-tx/assent/internal/core/dispatch"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/protocol/wire"
@@ -92,7 +93,7 @@ func TestUnavailableServiceIsUnreachableOnlyIfItsStatusFailsToo(t *testing.T) {
 	} {
 		bubble.Test(t, func(t *testing.T) {
 			d := &Driver{caller: statusResponder{result: c.status}, cfg: Config{Shards: 1}}
-			call, endpoint := &rm.Call{Service: "bank"}, &rm.Endpoint{StatusURL: c.statusURL}
+			call, endpoint := &rm.Call{Request: dispatch.Request{Service: "bank"}}, &rm.Endpoint{StatusURL: c.statusURL}
 			if d.showsOutage(call, endpoint, &down) {
 				t.Errorf("%s: the first failure counts without a check", name)
 			}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/assent-tx/assent/internal/core/dispatch"
 	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/core/txn"
@@ -140,9 +141,11 @@ func (d *Driver) callCheck(ctx context.Context, id txnid.ID, q wire.OrphanQuery)
 	for failures := range uint32(max(len(instances), 1)) {
 		attempt, cancel := context.WithTimeout(ctx, orphanCheckTimeout/time.Duration(max(len(instances), 1)))
 		r, err := d.callService(attempt, &rm.Call{
-			Phase: rm.Do, Action: checkAction(e.service), Operations: [][]byte{localcommit.Request{}.Encode()},
-			Service: q.DecidedBy, Generation: e.service.Generation, Only: instances, Failures: failures,
-			Txn: id, Branch: 1, Attempt: failures + 1, Shard: id.Shard(d.cfg.Shards),
+			Phase: rm.Do, Only: instances, Txn: id, Branch: 1, Shard: id.Shard(d.cfg.Shards),
+			Request: dispatch.Request{
+				Action: checkAction(e.service), Operations: [][]byte{localcommit.Request{}.Encode()}, Service: q.DecidedBy,
+				Generation: e.service.Generation, Failures: failures, Attempt: failures + 1,
+			},
 		})
 		cancel()
 		if err == nil && r.Kind == rm.Executed && len(r.Results) == 1 && localcommit.Result(r.Results[0]).Valid() {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/assent-tx/assent/internal/core/dispatch"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/evidence"
 )
@@ -32,7 +33,9 @@ func TestPoolsAreSummedForEachServer(t *testing.T) {
 // A replaced instance stays registered for minutes, but has no connections.
 func TestPoolOfAStoppedInstanceIsForgotten(t *testing.T) {
 	var files operationsFiles
-	call, pool := &rm.Call{Generation: 1, Only: []string{"old"}}, evidence.Pool{Server: "one", Size: 32, ServerLimit: 100}
+	call, pool := &rm.Call{
+		Only: []string{"old"}, Request: dispatch.Request{Generation: 1},
+	}, evidence.Pool{Server: "one", Size: 32, ServerLimit: 100}
 	files.record(call, &rm.Result{Kind: rm.Known, Instance: "old", Evidence: &evidence.Report{Pool: pool}})
 	if got := files.of(1, "old").pool; got != pool {
 		t.Fatalf("got %+v, want %+v", got, pool)

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/assent-tx/assent/internal/core/dispatch"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/failure"
 )
@@ -55,8 +56,8 @@ func (d *Driver) showsOutage(c *rm.Call, e *rm.Endpoint, r *rm.Result) bool {
 	if !check.running && time.Since(check.began) >= outageCheckInterval {
 		check.running, check.began = true, time.Now()
 		status := &rm.Call{
-			Phase: rm.Status, Cluster: c.Cluster, Service: c.Service, Identity: c.Identity, Generation: c.Generation,
-			Txn: NewID().WithHome(c.Shard, d.cfg.Shards), Branch: 1, Attempt: 1, Term: c.Term, Shard: c.Shard, Shards: c.Shards,
+			Phase: rm.Status, Cluster: c.Cluster, Identity: c.Identity, Txn: NewID().WithHome(c.Shard, d.cfg.Shards), Branch: 1, Shard: c.Shard,
+			Shards: c.Shards, Request: dispatch.Request{Service: c.Service, Generation: c.Generation, Attempt: 1, Term: c.Term},
 		}
 		go d.caller.Call(status, *e, func(result rm.Result) { // not on this goroutine, which holds the lock
 			confirmed := d.isUnreachable(status.Service, e, &result)

@@ -1,8 +1,6 @@
 package driver
 
 import (
-	"time"
-
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/node/rm"
 )
@@ -23,7 +21,7 @@ func (r *runner) watchValidation(c *shard.Call, out *rm.Call, paced bool) {
 	if !paced { // only slots can be scarce, and a receiver that hangs may occupy them all
 		waitUs = shard.ValidationUs
 	}
-	out.TimeLeft = time.Duration(waitUs-waitUs/sendMargin) * time.Microsecond
+	out.TimeLeftUs = waitUs - waitUs/sendMargin
 	out.Watcher = &validationWatcher{r, shard.ValidationQueued{ID: c.ID, Branch: c.Branch, Term: c.Term, MaxWaitUs: waitUs}}
 }
 

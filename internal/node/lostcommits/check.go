@@ -31,6 +31,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/assent-tx/assent/internal/core/dispatch"
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/evidence"
@@ -216,9 +217,9 @@ func readEvidence(
 	ctx context.Context, c Coordinator, service *txn.Service, instances []string, q evidence.Request,
 ) (evidence.Report, error) {
 	result, err := c.Call(ctx, &rm.Call{
-		Phase: rm.Status, Service: service.Name, Generation: service.Generation, Attempt: 1,
+		Phase: rm.Status, Only: instances, Verify: &q,
 		Txn: txnid.Floor(1), Branch: 1, // no transaction has this id
-		Only: instances, Verify: &q,
+		Request: dispatch.Request{Service: service.Name, Generation: service.Generation, Attempt: 1},
 	})
 	r := result.Evidence
 	switch {

@@ -4,6 +4,8 @@ import (
 	"math"
 	"testing"
 	"time"
+
+	"github.com/assent-tx/assent/internal/core/dispatch"
 )
 
 func TestTimeoutGrowsWithinLimits(t *testing.T) {
@@ -16,12 +18,12 @@ func TestTimeoutGrowsWithinLimits(t *testing.T) {
 		want time.Duration
 	}{
 		{Call{Phase: Prepare}, 3 * time.Second},
-		{Call{Phase: Execute, Timeouts: 1}, 6 * time.Second},
-		{Call{Phase: Commit, Timeouts: 9}, 40 * time.Second},
-		{Call{Phase: Do, Action: "quick", Timeouts: 2}, 4 * time.Second},
-		{Call{Phase: Undo, Action: "quick", Timeouts: math.MaxUint32}, 8 * time.Second},
-		{Call{Phase: Do, Action: "long", Timeouts: 2}, 10 * time.Minute},
-		{Call{Phase: Do, Action: "longest", Timeouts: 2}, time.Hour},
+		{Call{Phase: Execute, Request: dispatch.Request{Timeouts: 1}}, 6 * time.Second},
+		{Call{Phase: Commit, Request: dispatch.Request{Timeouts: 9}}, 40 * time.Second},
+		{Call{Phase: Do, Request: dispatch.Request{Action: "quick", Timeouts: 2}}, 4 * time.Second},
+		{Call{Phase: Undo, Request: dispatch.Request{Action: "quick", Timeouts: math.MaxUint32}}, 8 * time.Second},
+		{Call{Phase: Do, Request: dispatch.Request{Action: "long", Timeouts: 2}}, 10 * time.Minute},
+		{Call{Phase: Do, Request: dispatch.Request{Action: "longest", Timeouts: 2}}, time.Hour},
 	} {
 		if got := e.Timeout(&c.call); got != c.want {
 			t.Errorf("%s %s after %d timeouts: %v, want %v", c.call.Phase, c.call.Action, c.call.Timeouts, got, c.want)

@@ -4,6 +4,7 @@ import (
 	"reflect"
 	"testing"
 
+	"github.com/assent-tx/assent/internal/core/dispatch"
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/protocol/reason"
@@ -20,10 +21,10 @@ func TestDifferentOutputsHaveDifferentHashes(t *testing.T) {
 		{Calls: []shard.Call{{}}},
 		{Calls: []shard.Call{{}, {}}},
 		{Calls: []shard.Call{{ID: txnid.ID{1}}}},
-		{Calls: []shard.Call{{OnePhase: true}}},
-		{Calls: []shard.Call{{Own: true}}},
-		{Calls: []shard.Call{{Branch: 1, Attempt: 2}}},
-		{Calls: []shard.Call{{Branch: 2, Attempt: 1}}},
+		{Calls: []shard.Call{{Request: dispatch.Request{OnePhase: true}}}},
+		{Calls: []shard.Call{{Request: dispatch.Request{Own: true}}}},
+		{Calls: []shard.Call{{Branch: 1, Request: dispatch.Request{Attempt: 2}}}},
+		{Calls: []shard.Call{{Branch: 2, Request: dispatch.Request{Attempt: 1}}}},
 		{Replies: []shard.Reply{{}}},
 		{Replies: []shard.Reply{{Err: reason.New(reason.InvalidKey, "one hint", "text")}}},
 		{Replies: []shard.Reply{{Err: reason.New(reason.InvalidKey, "another hint", "text")}}},

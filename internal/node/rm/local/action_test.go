@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/core/dispatch"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/rm/queue"
 	"github.com/assent-tx/assent/participant"
@@ -65,7 +66,10 @@ func TestInProcessActionResultsAreClassified(t *testing.T) {
 			_, q, e := served(t, participant.ActionsOnly(&c.resource))
 			e.Actions = map[string]rm.Action{"book": actionAt("http://" + host + "/assent/actions/book")}
 			results := make(chan rm.Result)
-			q.Call(&rm.Call{Phase: c.phase, Service: "bank", Action: "book", AfterCommit: c.afterCommit, OrderHash: "17", Operations: [][]byte{[]byte("1")}}, e, func(r rm.Result) { results <- r })
+			q.Call(&rm.Call{
+				Phase: c.phase, OrderHash: "17",
+				Request: dispatch.Request{Service: "bank", Action: "book", AfterCommit: c.afterCommit, Operations: [][]byte{[]byte("1")}},
+			}, e, func(r rm.Result) { results <- r })
 			r := <-results
 			if r.Kind != c.want.Kind || r.Definite != c.want.Definite || r.Unusable != c.want.Unusable || !strings.Contains(r.Reason, c.want.Reason) || !reflect.DeepEqual(r.Results, c.want.Results) {
 				t.Errorf("%.300v, want %+v", r, c.want)
@@ -82,7 +86,9 @@ func TestOtherActionsAtTheSameAddressGoOverHTTP(t *testing.T) {
 	const base = "http://" + host + "/assent/actions/"
 	e.Actions = map[string]rm.Action{"book": actionAt(base + "mail"), "mail": actionAt(base + "mail"), "other": actionAt(base + "other")}
 	for action, phase := range map[string]rm.Phase{"book": rm.Do, "mail": rm.Undo, "other": rm.Do} {
-		if r, handled := here.Send(&queue.Attempt{}, &rm.Call{Phase: phase, Service: "bank", Action: action}, &e); handled {
+		if r, handled := here.Send(&queue.Attempt{}, &rm.Call{
+			Phase: phase, Request: dispatch.Request{Service: "bank", Action: action},
+		}, &e); handled {
 			t.Errorf("%s %s: %+v", phase, action, r)
 		}
 	}

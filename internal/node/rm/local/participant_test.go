@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/assent-tx/assent/internal/core/dispatch"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/participant"
@@ -45,8 +46,11 @@ func TestLocalCallMatchesHTTPRequest(t *testing.T) {
 	payload := []byte(`{"a":1}`)
 	digest := participant.Digest([]json.RawMessage{payload})
 	c := &rm.Call{
-		Phase: rm.Prepare, Cluster: strings.Repeat("c", 32), Service: "bank", Txn: txnid.New(1_790_000_000_000, [10]byte{}), Branch: 2, Attempt: 3, Term: 4,
-		Shard: 5, Shards: 6, Token: "t", Forgotten: txnid.Floor(7), OnePhase: true, MayWait: true, Operations: [][]byte{payload},
+		Phase: rm.Prepare, Cluster: strings.Repeat("c", 32), Txn: txnid.New(1_790_000_000_000, [10]byte{}), Branch: 2, Shard: 5, Shards: 6,
+		Forgotten: txnid.Floor(7),
+		Request: dispatch.Request{
+			Service: "bank", Attempt: 3, Term: 4, Token: "t", OnePhase: true, MayWait: true, Operations: [][]byte{payload},
+		},
 	}
 	if _, err := hex.Decode(c.Digest[:], []byte(digest)); err != nil {
 		t.Fatal(err)
@@ -82,7 +86,7 @@ func TestLocalCallMatchesHTTPRequest(t *testing.T) {
 func TestLogNamesTheKnownCause(t *testing.T) {
 	var log strings.Builder
 	p := New("bank", &fake{err: driver.ErrBadConn}, slog.New(slog.NewTextHandler(&log, nil)))
-	p.call(t.Context(), &rm.Call{Phase: rm.Commit, Service: "bank", Branch: 1, Shards: 1}, false)
+	p.call(t.Context(), &rm.Call{Phase: rm.Commit, Branch: 1, Shards: 1, Request: dispatch.Request{Service: "bank"}}, false)
 	if want := participant.Diagnose(driver.ErrBadConn).Error(); !strings.Contains(log.String(), want) {
 		t.Errorf("the log lacks %q: %s", want, &log)
 	}
@@ -103,8 +107,11 @@ func (f *executor) Execute(_ context.Context, c *participant.Call) (participant.
 // over HTTP.
 func TestExecuteReachesTheResourceAsOverHTTP(t *testing.T) {
 	c := &rm.Call{
-		Phase: rm.Execute, Service: "bank", Txn: txnid.New(1_790_000_000_000, [10]byte{}), Branch: 2, Term: 4, First: 3, Execution: "x1", Opened: true,
-		Operations: [][]byte{[]byte("1"), []byte("2")}, Digest: [32]byte{0xab},
+		Phase: rm.Execute, Txn: txnid.New(1_790_000_000_000, [10]byte{}), Branch: 2,
+		Request: dispatch.Request{
+			Service: "bank", Term: 4, First: 3, Execution: "x1", Opened: true, Operations: [][]byte{[]byte("1"), []byte("2")},
+			Digest: [32]byte{0xab},
+		},
 	}
 	f := &executor{execution: participant.Execution{Executed: true, ID: "x2", Results: []json.RawMessage{nil, []byte("7")}}}
 	p := New("bank", f, slog.New(slog.DiscardHandler))
@@ -137,7 +144,9 @@ func (f *voter) Vote(_ context.Context, c *participant.Call) (participant.Vote, 
 }
 
 func TestOwnBranchIsVotedOn(t *testing.T) {
-	c := &rm.Call{Phase: rm.Prepare, Service: "bank", Txn: txnid.New(1_790_000_000_000, [10]byte{}), Branch: 2, Own: true}
+	c := &rm.Call{
+		Phase: rm.Prepare, Txn: txnid.New(1_790_000_000_000, [10]byte{}), Branch: 2, Request: dispatch.Request{Service: "bank", Own: true},
+	}
 	f := &voter{}
 	if r := New("bank", f, nil).call(t.Context(), c, false); r.Kind != rm.Yes || !f.got.Own || f.got.Digest != "" {
 		t.Errorf("%+v; the resource saw %+v", r, f.got)
@@ -164,18 +173,20 @@ func TestErrorsDoNotExposeDatabaseText(t *testing.T) {
 		f := &executor{fake: fake{err: c.err}}
 		p := New("bank", f, slog.New(slog.DiscardHandler))
 		for _, phase := range []rm.Phase{rm.Prepare, rm.Execute, rm.Commit, rm.Rollback, rm.Status} {
-			r := p.call(t.Context(), &rm.Call{Service: "bank", Phase: phase, Identity: "a"}, false)
+			r := p.call(t.Context(), &rm.Call{Phase: phase, Identity: "a", Request: dispatch.Request{Service: "bank"}}, false)
 			if r.Kind != rm.Indefinite || r.Reason != c.message || f.got.Identity != "a" {
 				t.Errorf("%s: %v is reported as %+v", phase, c.err, r)
 			}
 		}
 	}
 	p := New("bank", &fake{outcome: "new"}, nil)
-	if r := p.call(t.Context(), &rm.Call{Service: "bank", Phase: rm.Status}, false); r.Kind != rm.Indefinite {
+	if r := p.call(t.Context(), &rm.Call{Phase: rm.Status, Request: dispatch.Request{Service: "bank"}}, false); r.Kind != rm.Indefinite {
 		t.Errorf("an unknown outcome passed: %+v", r)
 	}
 	other := &fake{outcome: participant.OutcomeCommitted}
-	if r := New("bank", other, nil).call(t.Context(), &rm.Call{Service: "other", Phase: rm.Commit}, false); r.Kind != rm.Indefinite || other.got != nil {
+	if r := New("bank", other, nil).call(t.Context(), &rm.Call{
+		Phase: rm.Commit, Request: dispatch.Request{Service: "other"},
+	}, false); r.Kind != rm.Indefinite || other.got != nil {
 		t.Errorf("a call for another service: %+v", r)
 	}
 }

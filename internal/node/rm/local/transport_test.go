@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/assent-tx/assent/internal/core/dispatch"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/rm/queue"
 	"github.com/assent-tx/assent/internal/protocol/failure"
@@ -36,7 +37,9 @@ func served(t *testing.T, r participant.Resource) (*Transport, *queue.Queue, rm.
 
 func asked(q *queue.Queue, e rm.Endpoint, phase rm.Phase) rm.Result {
 	answer := make(chan rm.Result)
-	q.Call(&rm.Call{Phase: phase, Service: "bank", Operations: [][]byte{[]byte("1"), []byte("2")}}, e, func(r rm.Result) { answer <- r })
+	q.Call(&rm.Call{
+		Phase: phase, Request: dispatch.Request{Service: "bank", Operations: [][]byte{[]byte("1"), []byte("2")}},
+	}, e, func(r rm.Result) { answer <- r })
 	return <-answer
 }
 
@@ -124,7 +127,7 @@ func TestStuckCallsEndAtTimeoutOrShutdown(t *testing.T) {
 			t.Errorf("result = %+v, want a timeout after a minute", r)
 		}
 		answer := make(chan rm.Result, 1)
-		q.Call(&rm.Call{Phase: rm.Prepare, Service: "bank"}, e, func(r rm.Result) { answer <- r })
+		q.Call(&rm.Call{Phase: rm.Prepare, Request: dispatch.Request{Service: "bank"}}, e, func(r rm.Result) { answer <- r })
 		synctest.Wait()
 		q.Close()
 		if r := <-answer; r.Kind != rm.Indefinite || r.Undelivered || r.TimedOut || r.Took != 0 {
@@ -138,7 +141,9 @@ func TestActionsGoOverHTTP(t *testing.T) {
 	here, _, e := served(t, &fake{})
 	e.Actions = map[string]rm.Action{"book": {DoURL: "http://" + host + "/book", UndoURL: "http://" + host + "/cancel"}}
 	for _, phase := range []rm.Phase{rm.Do, rm.Undo} {
-		if r, handled := here.Send(&queue.Attempt{}, &rm.Call{Phase: phase, Service: "bank", Action: "book"}, &e); handled {
+		if r, handled := here.Send(&queue.Attempt{}, &rm.Call{
+			Phase: phase, Request: dispatch.Request{Service: "bank", Action: "book"},
+		}, &e); handled {
 			t.Errorf("%s: %+v", phase, r)
 		}
 	}
@@ -162,7 +167,7 @@ func TestPreparedBranchesAreListedByPage(t *testing.T) {
 	e.InDoubtURL = "http://" + host + "/assent/in-doubt"
 	page := func(after string) *rm.Listing {
 		done := make(chan rm.Result)
-		q.Call(&rm.Call{Phase: rm.List, Service: "bank", After: after}, e, func(r rm.Result) { done <- r })
+		q.Call(&rm.Call{Phase: rm.List, After: after, Request: dispatch.Request{Service: "bank"}}, e, func(r rm.Result) { done <- r })
 		r := <-done
 		if r.Kind != rm.Known {
 			t.Fatalf("result = %+v, want Known", r)

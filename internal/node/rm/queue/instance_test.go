@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/core/dispatch"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/test/support/bubble"
@@ -103,18 +104,18 @@ func TestCallsGoToTheInstanceThatHoldsTheBranch(t *testing.T) {
 	withFleet(t, false, func(t *testing.T, f *fleet, _ *Queue, prepare func(int, rm.Call) (rm.Result, string)) {
 		f.results = map[string]rm.Result{"a": notHeldHere, "b": notHeldHere}
 		for n := range 3 {
-			if _, called := prepare(n, rm.Call{Instance: "c"}); called != "c" {
+			if _, called := prepare(n, rm.Call{Request: dispatch.Request{Instance: "c"}}); called != "c" {
 				t.Errorf("the holder is known, but %s were called", called)
 			}
 			if r, called := prepare(n, rm.Call{}); r.Kind != rm.Yes || r.Instance != "c" {
 				t.Errorf("a new leader got %+v from %s", r, called)
 			}
 		}
-		if r, called := prepare(0, rm.Call{Instance: "a"}); !r.Lost() || called != "a" {
+		if r, called := prepare(0, rm.Call{Request: dispatch.Request{Instance: "a"}}); !r.Lost() || called != "a" {
 			t.Errorf("the holder has lost the branch: %+v from %s", r, called)
 		}
 		f.results["c"] = unreachable
-		if r, called := prepare(0, rm.Call{Instance: "c"}); !r.Lost() || r.Undelivered || len(called) != 3 {
+		if r, called := prepare(0, rm.Call{Request: dispatch.Request{Instance: "c"}}); !r.Lost() || r.Undelivered || len(called) != 3 {
 			t.Errorf("the holder is gone: %+v from %s", r, called)
 		}
 	})
@@ -125,7 +126,7 @@ func TestRetriesVisitEveryInstance(t *testing.T) {
 		f.results = map[string]rm.Result{"a": unavailable, "b": unavailable, "c": unavailable}
 		var visited []string
 		for failures := range uint32(3) {
-			_, called := prepare(0, rm.Call{Failures: failures})
+			_, called := prepare(0, rm.Call{Request: dispatch.Request{Failures: failures}})
 			visited = append(visited, called)
 		}
 		if slices.Sort(visited); !slices.Equal(visited, []string{"a", "b", "c"}) {
@@ -148,7 +149,7 @@ func TestExclusiveServiceUsesOneInstance(t *testing.T) {
 		var calls []string
 		for n, result := range []rm.Result{{Kind: rm.Yes}, unavailable, unavailable, unreachable, unreachable} {
 			f.results["a"] = result
-			_, called := prepare(n, rm.Call{Failures: uint32(n)})
+			_, called := prepare(n, rm.Call{Request: dispatch.Request{Failures: uint32(n)}})
 			calls = append(calls, called)
 		}
 		if !slices.Equal(calls, []string{"a", "a", "a", "ab", "b"}) {
@@ -167,7 +168,7 @@ func TestListingOfAnActionServiceLeavesItsHealthAlone(t *testing.T) {
 		e.Instances = []rm.Instance{{Name: "a", Endpoint: e}}
 		for _, phase := range []rm.Phase{rm.Do, rm.List} {
 			done := make(chan rm.Result)
-			q.Call(&rm.Call{Phase: phase, Service: "events", Action: "send"}, e, func(r rm.Result) { done <- r })
+			q.Call(&rm.Call{Phase: phase, Request: dispatch.Request{Service: "events", Action: "send"}}, e, func(r rm.Result) { done <- r })
 			<-done
 			if len(q.Failures("events")) != 1 {
 				t.Errorf("the instance is healthy after the phase %s", phase)

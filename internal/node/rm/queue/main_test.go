@@ -7,6 +7,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/assent-tx/assent/internal/core/dispatch"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
@@ -78,7 +79,9 @@ func at(url string) rm.Endpoint {
 func call(phase rm.Phase) *rm.Call { return ofBranch(2, phase) }
 
 func ofBranch(branch uint32, phase rm.Phase) *rm.Call {
-	return &rm.Call{Phase: phase, Service: "ledger", Txn: txnid.New(1764000000000, [10]byte{1, 2, 3}), Branch: branch}
+	return &rm.Call{
+		Phase: phase, Txn: txnid.New(1764000000000, [10]byte{1, 2, 3}), Branch: branch, Request: dispatch.Request{Service: "ledger"},
+	}
 }
 
 // ask makes one call and waits for its result.

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/core/dispatch"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/test/support/bubble"
 )
@@ -14,7 +15,7 @@ func TestStandbyTakesOverFromAnUnavailableInstance(t *testing.T) {
 	withFleet(t, true, func(t *testing.T, f *fleet, q *Queue, prepare func(int, rm.Call) (rm.Result, string)) {
 		expect := func(failures uint32, want string) {
 			t.Helper()
-			if _, called := prepare(1, rm.Call{Failures: failures}); called != want {
+			if _, called := prepare(1, rm.Call{Request: dispatch.Request{Failures: failures}}); called != want {
 				t.Errorf("after %d failures: called %q, want %q", failures, called, want)
 			}
 		}

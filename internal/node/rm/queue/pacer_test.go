@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/assent-tx/assent/internal/core/dispatch"
 	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/failure"
@@ -98,7 +99,7 @@ func TestOrderOfTurns(t *testing.T) {
 			case "undo":
 				c.Phase = rm.Undo
 			case "validation":
-				c.Phase, c.TimeLeft = rm.Validate, time.Second
+				c.Phase, c.TimeLeftUs = rm.Validate, time.Second.Microseconds()
 			}
 			ended.Add(1)
 			q.Call(c, at("http://h"), func(rm.Result) { ended.Done() })
@@ -126,10 +127,18 @@ func TestBackgroundWorkOfAllLanesSharesEveryFifthTurn(t *testing.T) {
 		ask(t, q, call(rm.Do), at("http://h")) // takes the first turn, so that all further calls wait
 		<-sent
 		for i, c := range slices.Repeat([]rm.Call{
-			{Token: "user", Phase: rm.Do, TimeLeft: time.Minute, TxnTimeout: time.Minute},
-			{Token: "import", Phase: rm.Do, TimeLeft: time.Hour, TxnTimeout: time.Hour, Background: true},
-			{Token: "retry", Phase: rm.Do, AfterCommit: true, Failures: 1},
-			{Token: "tombstone", Phase: rm.Rollback, Tombstone: true},
+			{
+				Phase:   rm.Do,
+				Request: dispatch.Request{Token: "user", TimeLeftUs: time.Minute.Microseconds(), TxnTimeoutUs: time.Minute.Microseconds()},
+			},
+			{
+				Phase: rm.Do,
+				Request: dispatch.Request{
+					Token: "import", TimeLeftUs: time.Hour.Microseconds(), TxnTimeoutUs: time.Hour.Microseconds(), Background: true,
+				},
+			},
+			{Phase: rm.Do, Request: dispatch.Request{Token: "retry", AfterCommit: true, Failures: 1}},
+			{Phase: rm.Rollback, Request: dispatch.Request{Token: "tombstone", Tombstone: true}},
 		}, 30) {
 			c.Service, c.Branch = "ledger", uint32(10+i)
 			q.Call(&c, at("http://h"), func(rm.Result) {})

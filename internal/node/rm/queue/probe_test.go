@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/assent-tx/assent/internal/core/dispatch"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
@@ -110,7 +111,9 @@ func (s *trio) probe(instance string) <-chan rm.Result {
 	return s.start(*rm.Probe(instance, s.end.Instances[0].StatusURL != ""))
 }
 
-func (s *trio) prepareAt(instance string) { <-s.start(rm.Call{Phase: rm.Prepare, Instance: instance}) }
+func (s *trio) prepareAt(instance string) {
+	<-s.start(rm.Call{Phase: rm.Prepare, Request: dispatch.Request{Instance: instance}})
+}
 
 // orders sends one prepare a second, and counts them by instance.
 func (s *trio) orders(n int) map[string]int {
@@ -211,9 +214,9 @@ func TestNoOrderProbesAnInstanceThatHangs(t *testing.T) {
 		"a probe times out": func(s *trio) { <-s.probe("a") },
 		"a call is abandoned": func(s *trio) {
 			id := txnid.Floor(2)
-			prepared := s.start(rm.Call{Phase: rm.Prepare, Txn: id, Instance: "a"})
+			prepared := s.start(rm.Call{Phase: rm.Prepare, Txn: id, Request: dispatch.Request{Instance: "a"}})
 			synctest.Wait()
-			<-s.start(rm.Call{Phase: rm.Rollback, Txn: id, Instance: "b"})
+			<-s.start(rm.Call{Phase: rm.Rollback, Txn: id, Request: dispatch.Request{Instance: "b"}})
 			<-prepared
 		},
 		"no status URL": func(s *trio) { s.end.Instances[0].StatusURL = ""; s.prepareAt("a") },
@@ -246,7 +249,7 @@ func TestInstanceThatHangsIsTheLastResort(t *testing.T) {
 			s.set("b", others)
 			s.set("c", others)
 			for failures := range uint32(6) {
-				if r := <-s.start(rm.Call{Phase: rm.Prepare, Failures: failures}); r.Instance == "a" {
+				if r := <-s.start(rm.Call{Phase: rm.Prepare, Request: dispatch.Request{Failures: failures}}); r.Instance == "a" {
 					s.Errorf("attempt %d went to a, although the others only have a locked row", failures)
 				}
 			}
@@ -306,10 +309,10 @@ func TestChecksPassOverAnInstanceWithALateOne(t *testing.T) {
 	for _, inside := range []string{"", "a"} {
 		withTrio(t, inside, func(s *trio) {
 			s.set("a", frozen)
-			s.start(rm.Call{Phase: rm.Do, Action: localcommit.PostgreSQLCheck, Instance: "a"})
+			s.start(rm.Call{Phase: rm.Do, Request: dispatch.Request{Action: localcommit.PostgreSQLCheck, Instance: "a"}})
 			for range 6 {
 				time.Sleep(time.Second)
-				if r := <-s.start(rm.Call{Phase: rm.Do, Action: localcommit.PostgreSQLCheck}); r.Instance == "a" {
+				if r := <-s.start(rm.Call{Phase: rm.Do, Request: dispatch.Request{Action: localcommit.PostgreSQLCheck}}); r.Instance == "a" {
 					s.Fatalf("inside %q: a got another check", inside)
 				}
 			}

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/assent-tx/assent/internal/core/dispatch"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/test/support/bubble"
 )
@@ -50,7 +51,9 @@ func flood(q *Queue, e rm.Endpoint, c rm.Call) {
 
 func TestBlockedRetriesLeaveRoomForFirstAttempts(t *testing.T) {
 	for _, phases := range [][2]rm.Phase{{rm.Prepare, rm.Rollback}, {rm.Execute, rm.Commit}, {rm.Do, rm.Undo}} {
-		for name, retry := range map[string]rm.Call{"failed": {Failures: 1}, "timed out": {Failures: 1, Timeouts: 1}, "inherited": {Inherited: true}} {
+		for name, retry := range map[string]rm.Call{"failed": {
+			Request: dispatch.Request{Failures: 1},
+		}, "timed out": {Request: dispatch.Request{Failures: 1, Timeouts: 1}}, "inherited": {Request: dispatch.Request{Inherited: true}}} {
 			t.Run(fmt.Sprint(phases, " ", name), func(t *testing.T) {
 				bubble.Test(t, func(t *testing.T) {
 					q, blocked := withBlockedBranches(t)
@@ -80,11 +83,13 @@ func TestBlockedRetriesLeaveRoomForFirstAttempts(t *testing.T) {
 func TestRetriesAndFirstAttemptsShareFewSlots(t *testing.T) {
 	for slots := 1; slots <= 8; slots++ {
 		for _, c := range []struct{ flood, other rm.Call }{
-			{rm.Call{Phase: rm.Rollback, Failures: 1}, rm.Call{Phase: rm.Prepare}},
-			{rm.Call{Phase: rm.Rollback, Failures: 1}, rm.Call{Phase: rm.Prepare, Failures: 1}},
-			{rm.Call{Phase: rm.Prepare, Failures: 1}, rm.Call{Phase: rm.Prepare}},
-			{rm.Call{Phase: rm.Prepare}, rm.Call{Phase: rm.Prepare, Failures: 1}},
-			{rm.Call{Phase: rm.Prepare}, rm.Call{Phase: rm.Commit, Failures: 1}},
+			{rm.Call{Phase: rm.Rollback, Request: dispatch.Request{Failures: 1}}, rm.Call{Phase: rm.Prepare}},
+			{rm.Call{Phase: rm.Rollback, Request: dispatch.Request{Failures: 1}}, rm.Call{
+				Phase: rm.Prepare, Request: dispatch.Request{Failures: 1},
+			}},
+			{rm.Call{Phase: rm.Prepare, Request: dispatch.Request{Failures: 1}}, rm.Call{Phase: rm.Prepare}},
+			{rm.Call{Phase: rm.Prepare}, rm.Call{Phase: rm.Prepare, Request: dispatch.Request{Failures: 1}}},
+			{rm.Call{Phase: rm.Prepare}, rm.Call{Phase: rm.Commit, Request: dispatch.Request{Failures: 1}}},
 		} {
 			bubble.Test(t, func(t *testing.T) {
 				q, _ := withBlockedBranches(t)
@@ -112,7 +117,7 @@ func TestShareOfRetriesFollowsTheirSuccess(t *testing.T) {
 			return well(c)
 		}))
 		for range 10 {
-			flood(q, withSlots(128), rm.Call{Phase: rm.Commit, Inherited: true})
+			flood(q, withSlots(128), rm.Call{Phase: rm.Commit, Request: dispatch.Request{Inherited: true}})
 		}
 		for _, want := range []int32{64, 16} {
 			time.Sleep(5 * time.Second)
@@ -126,7 +131,9 @@ func TestShareOfRetriesFollowsTheirSuccess(t *testing.T) {
 }
 
 func TestFreshRetryOvertakesBlockedOnes(t *testing.T) {
-	for _, blocked := range []rm.Call{{Phase: rm.Rollback, Failures: 5}, {Phase: rm.Rollback, Inherited: true}} {
+	for _, blocked := range []rm.Call{{Phase: rm.Rollback, Request: dispatch.Request{Failures: 5}}, {
+		Phase: rm.Rollback, Request: dispatch.Request{Inherited: true},
+	}} {
 		bubble.Test(t, func(t *testing.T) {
 			q, _ := withBlockedBranches(t)
 			flood(q, withSlots(128), blocked)
@@ -143,7 +150,7 @@ func TestCallsThatTimedOutDoNotDelayOtherRetries(t *testing.T) {
 	for _, phases := range [][2]rm.Phase{{rm.Rollback, rm.Commit}, {rm.Prepare, rm.Prepare}, {rm.Undo, rm.Undo}, {rm.Do, rm.Do}} {
 		bubble.Test(t, func(t *testing.T) {
 			q, _ := withBlockedBranches(t)
-			flood(q, withSlots(64), rm.Call{Phase: phases[0], Failures: 1, Timeouts: 1})
+			flood(q, withSlots(64), rm.Call{Phase: phases[0], Request: dispatch.Request{Failures: 1, Timeouts: 1}})
 			retry, began := call(phases[1]), time.Now()
 			retry.Failures = 1
 			if r := ask(t, q, retry, withSlots(64)); r.Kind == rm.Indefinite || time.Since(began) > 0 {

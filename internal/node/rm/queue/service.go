@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"github.com/assent-tx/assent/internal/core/dispatch"
 	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/failure"
@@ -93,13 +94,13 @@ func newJob(c *rm.Call, done func(rm.Result), nowUs int64) *job {
 	j.Validates, j.Delivers = c.Phase == rm.Validate, c.Phase == rm.Do && c.AfterCommit
 	j.Priority, j.Turns = priorityOf(c, j.Class), c.Turns
 	j.Continues, j.Overloaded, j.QueuedUs = c.Continues, c.Overloaded, nowUs
-	if c.Overtakes > 0 {
-		j.OvertakesUs = nowUs - c.Overtakes.Microseconds()
+	if c.OvertakesUs > 0 {
+		j.OvertakesUs = nowUs - c.OvertakesUs
 	}
-	if c.TimeLeft > 0 {
-		j.DeadlineUs = nowUs + c.TimeLeft.Microseconds()
-		j.TimeoutUs = c.TxnTimeout.Microseconds()
-		j.ReserveUs = c.Reserve.Microseconds()
+	if c.TimeLeftUs > 0 {
+		j.DeadlineUs = nowUs + c.TimeLeftUs
+		j.TimeoutUs = c.TxnTimeoutUs
+		j.ReserveUs = c.ReserveUs
 	}
 	return j
 }
@@ -136,7 +137,7 @@ func (s *service) finish(nowUs int64, j *job, r *rm.Result) {
 	if s.pacer != nil && j.requests > 1 && counts(j.call) {
 		s.pacer.Charge(j.requests - 1)
 	}
-	firstTimeout := j.endpoint.Timeout(&rm.Call{Phase: j.call.Phase, Action: j.call.Action})
+	firstTimeout := j.endpoint.Timeout(&rm.Call{Phase: j.call.Phase, Request: dispatch.Request{Action: j.call.Action}})
 	abandoned := r.Kind == rm.Indefinite && !r.Responded && !r.Undelivered && j.attempt.AbandonReason() != ""
 	moved := s.Finish(nowUs, j, flow.Outcome{
 		Definite: r.Kind != rm.Indefinite, TimedOut: r.TimedOut || abandoned, Throttled: r.Cause == failure.RateLimited,

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/core/dispatch"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/test/support/bubble"
@@ -71,7 +72,7 @@ func TestCallsStayInTheZoneWhileAnInstanceThereIsHealthy(t *testing.T) {
 		f.expect(t, "all are healthy", rm.Call{}, map[string]int{"c": 6, "d": 6})
 		f.results["c"] = unreachable
 		f.expect(t, "one is down", rm.Call{}, map[string]int{"d": 12})
-		f.expect(t, "a retry", rm.Call{Failures: 1}, map[string]int{"d": 12})
+		f.expect(t, "a retry", rm.Call{Request: dispatch.Request{Failures: 1}}, map[string]int{"d": 12})
 		f.results["d"] = unreachable
 		f.expect(t, "both are down", rm.Call{}, map[string]int{"a": 6, "b": 6})
 		clear(f.results)
@@ -90,9 +91,9 @@ func TestCallsAreSpreadWithoutANearInstance(t *testing.T) {
 
 func TestZoneYieldsToWhatACallNeeds(t *testing.T) {
 	inRegions(t, "home", func(t *testing.T, f *regions) {
-		f.expect(t, "a far instance holds the branch", rm.Call{Instance: "a"}, map[string]int{"a": 12})
+		f.expect(t, "a far instance holds the branch", rm.Call{Request: dispatch.Request{Instance: "a"}}, map[string]int{"a": 12})
 		f.expect(t, "only one has the operation", rm.Call{Only: []string{"b"}}, map[string]int{"b": 12})
-		f.expect(t, "the call has failed twice", rm.Call{Failures: 2}, map[string]int{"a": 6, "b": 6})
+		f.expect(t, "the call has failed twice", rm.Call{Request: dispatch.Request{Failures: 2}}, map[string]int{"a": 6, "b": 6})
 		f.results = map[string]rm.Result{"b": notHeldHere, "c": notHeldHere, "d": notHeldHere}
 		f.expect(t, "the holder is unknown", rm.Call{}, map[string]int{"a": 12})
 		clear(f.results)

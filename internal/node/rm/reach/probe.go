@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/assent-tx/assent/internal/core/dispatch"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
@@ -99,7 +100,7 @@ func callOf(action string) *rm.Call {
 	if action == "" {
 		return &rm.Call{Phase: rm.Commit}
 	}
-	return &rm.Call{Phase: rm.Do, Action: action}
+	return &rm.Call{Phase: rm.Do, Request: dispatch.Request{Action: action}}
 }
 
 // distinctServers keeps the order of urls, so that all nodes probe the same servers.

@@ -9,6 +9,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/assent-tx/assent/internal/core/dispatch"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/rm/queue"
 	"github.com/assent-tx/assent/internal/protocol/failure"
@@ -54,9 +55,9 @@ func at(url string) rm.Endpoint {
 
 func call(phase rm.Phase) *rm.Call {
 	c := &rm.Call{
-		Phase: phase, Cluster: "00112233445566778899aabbccddeeff", Service: "ledger", Txn: txnid.New(1764000000000, [10]byte{1, 2, 3}),
-		Branch: 2, Attempt: 3, Term: 4, Token: "0001",
+		Phase: phase, Cluster: "00112233445566778899aabbccddeeff", Txn: txnid.New(1764000000000, [10]byte{1, 2, 3}), Branch: 2,
 		Shard: 5, Shards: 1, // as in a grown cluster, whose requests must say "shard 0 of 1"
+		Request: dispatch.Request{Service: "ledger", Attempt: 3, Term: 4, Token: "0001"},
 	}
 	if phase.DoesWork() {
 		c.Operations = [][]byte{[]byte(`{"amount":5}`), []byte(`"x"`)}

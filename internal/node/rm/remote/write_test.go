@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/assent-tx/assent/internal/core/dispatch"
 	"github.com/assent-tx/assent/internal/node/rm"
 )
 
@@ -23,7 +24,7 @@ func TestRequestWriterMatchesNetHTTP(t *testing.T) {
 		for _, value := range []string{"plain", " blanks ", "two\r\nLines: 1", "ü", strings.Repeat("long", 2000)} {
 			for _, body := range []string{"", "1", strings.Repeat("x", 10_000)} {
 				request := func() *outgoing {
-					return newRequest(u, &rm.Call{Phase: rm.Do, Action: "book", Identity: value}, []byte(body))
+					return newRequest(u, &rm.Call{Phase: rm.Do, Identity: value, Request: dispatch.Request{Action: "book"}}, []byte(body))
 				}
 				got := asRead(t, func(w *bufio.Writer) error { return write(w, request(), nil) })
 				want := asRead(t, func(w *bufio.Writer) error { return request().request().Write(w) })
@@ -58,7 +59,7 @@ func TestCredentialReplacesHeaders(t *testing.T) {
 	u := &url.URL{Scheme: "https", Host: "hotel"}
 	added := http.Header{"User-Agent": {"shop"}, "X-Scope": {"a", "b"}}
 	tr := &Transport{credentials: map[string]Credential{"hotel": {Origin: u, Header: func() http.Header { return added }}}}
-	r := newRequest(u, &rm.Call{Phase: rm.Do, Action: "book"}, []byte("1"))
+	r := newRequest(u, &rm.Call{Phase: rm.Do, Request: dispatch.Request{Action: "book"}}, []byte("1"))
 	defer r.free()
 	if _, err := tr.authorize(r, "hotel"); err != nil {
 		t.Fatal(err)

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/assent-tx/assent/internal/core/dispatch"
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/protocol/reason"
@@ -55,7 +56,7 @@ func (j *job) recordAbort() {
 func (j *job) call(phase shard.Phase, branch uint32) sim.Outcome {
 	s := j.parts[branch].service
 	r := s.row(j.id, branch)
-	s.serve(&shard.Call{ID: j.id, Service: s.name, Branch: branch, Phase: phase, Result: r.result})
+	s.serve(&shard.Call{ID: j.id, Branch: branch, Phase: phase, Request: dispatch.Request{Service: s.name, Result: r.result}})
 	return r.outcome
 }
 

@@ -1,6 +1,7 @@
 package sessions
 
 import (
+	"github.com/assent-tx/assent/internal/core/dispatch"
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/protocol/reason"
@@ -14,7 +15,10 @@ import (
 func (w *World) owing(t *txn.Txn) {
 	for i := range t.Branches {
 		if (t.Branches[i].Status == txn.BranchFinishing || t.Revoked != nil) && w.Chance(w.opt.SettlePct) {
-			call := shard.Call{Phase: shard.PhaseRollback, ID: t.ID, Branch: uint32(i), Service: t.Branches[i].Service, OnePhase: t.OnePhase}
+			call := shard.Call{
+				Phase: shard.PhaseRollback, ID: t.ID, Branch: uint32(i),
+				Request: dispatch.Request{Service: t.Branches[i].Service, OnePhase: t.OnePhase},
+			}
 			if t.Abort == nil && t.Revoked == nil {
 				call.Phase = shard.PhaseCommit
 			}

@@ -3,6 +3,7 @@ package sessions
 import (
 	"slices"
 
+	"github.com/assent-tx/assent/internal/core/dispatch"
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/protocol/reason"
@@ -68,7 +69,7 @@ func (u *user) doOwnWork(v *shard.View) {
 		}
 		b := &branch{}
 		for i := range u.own {
-			u.results[i] = p.run(&shard.Call{ID: u.id, Token: v.BranchTickets[0].Token}, b, u.payload(i))
+			u.results[i] = p.run(&shard.Call{ID: u.id, Request: dispatch.Request{Token: v.BranchTickets[0].Token}}, b, u.payload(i))
 		}
 		for _, i := range b.items {
 			p.items[i.key] = append(p.items[i.key], item{i.value, u.id, true})
