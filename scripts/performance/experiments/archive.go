@@ -69,6 +69,10 @@ func generateArchive(ctx context.Context, data string, cluster *rest.Cluster, a 
 	var err error
 	for n := 1; n <= a.Records && err == nil; n++ {
 		at := start.Add(time.Duration(n) * time.Millisecond)
+		if a.keyed && n == 1 {
+			// The offset looks like lost records before this one. If they were recent, the node would reject every new key.
+			at = at.Add(-2 * history.DefaultKeyPeriod)
+		}
 		store.Add(0, offset+uint64(n), uint64(at.UnixMilli())+txn.WatermarkLagMs, transfer{n, at, a.keyed})
 		if n%10_000 == 0 {
 			err = store.Flush(ctx)
