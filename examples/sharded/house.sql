@@ -1,0 +1,2 @@
+CREATE TABLE account (id bigint PRIMARY KEY, balance bigint NOT NULL CHECK (balance >= 0));
+CREATE TABLE directory (account bigint PRIMARY KEY, service text NOT NULL);
