@@ -12,6 +12,7 @@ import psycopg
 import pymysql
 import pytest
 from sqlalchemy import create_engine
+from sqlalchemy.dialects.postgresql.asyncpg import AsyncAdapt_asyncpg_cursor
 from sqlalchemy.orm import Session
 
 import assent_tx
@@ -65,6 +66,7 @@ SQLALCHEMY = [
     (lambda: engine().pool, "_do_return_conn", "returns a connection that has arrived too late"),
     (lambda: engine().pool.dispatch, "checkout", "finds listeners that must run in the caller's thread"),
     (lambda: engine().dispatch, "engine_connect", "likewise"),
+    (lambda: AsyncAdapt_asyncpg_cursor, "_handle_exception", "translates the error of a script that asyncpg has run"),
     (lambda: engine().dialect, "_on_connect_isolation_level", "tells a chosen isolation level from a default"),
 ]
 DJANGO = [

@@ -17,16 +17,16 @@ from typing import Any, Protocol
 
 from ._errors import UsageError
 
-SETTING = "assent.steps"
+_SETTING = "assent.steps"
 _COUNT = (
-    f"SELECT set_config('{SETTING}', "
-    f"(coalesce(nullif(current_setting('{SETTING}', true), ''), '0')::int + 1)::text, true)"
+    f"SELECT set_config('{_SETTING}', "
+    f"(coalesce(nullif(current_setting('{_SETTING}', true), ''), '0')::int + 1)::text, true)"
 )
 # Another thread's statement ends by itself. A stream or a COPY may be waiting for this very step.
 _BUSY_WAIT = 1.0
 _BUSY_POLL = 0.002
 _GUIDE = "(see docs/guides/own-branches.md#savepoints)"
-_ROLLED_BACK = (
+ROLLED_BACK = (
     "STEP_ROLLED_BACK: a rollback to a savepoint has undone the work around a step, which cannot be taken back, so the "
     f"transaction cannot commit: take the step after that work has succeeded {_GUIDE}"
 )
@@ -75,10 +75,6 @@ class StepCounter:
         self._task_lock: Any = asyncio.Lock() if is_async else nullcontext()
         self._is_closed = False
 
-    @property
-    def has_writes(self) -> bool:
-        return any(step.has_written for step in self._steps)
-
     def begin(self) -> Step:
         self._steps.append(step := Step())
         return step
@@ -103,11 +99,12 @@ class StepCounter:
         for step in self._steps[self._steps_before.get(savepoint, len(self._steps)) :]:
             step.is_rolled_back = True
 
-    def check(self, setting: str | None) -> None:
-        """Fail if a write is rolled back, given the value of `SETTING` after the work."""
-        self._note_count(int(setting or 0))
-        if any(step.has_written and step.is_rolled_back for step in self._steps):
-            raise UsageError(_ROLLED_BACK)
+    def check(self) -> str:
+        """Fail if a write is known to be rolled back. Return what must precede the prepare, to check the others."""
+        writes = [step for step in self._steps if step.has_written]
+        if any(step.is_rolled_back for step in writes):
+            raise UsageError(ROLLED_BACK)
+        return f"CALL assent_v1.check_steps({max(step.count for step in writes)}); " if writes else ""
 
     def close(self) -> None:
         """Keep a step that the work has left behind away from the connection's next user."""

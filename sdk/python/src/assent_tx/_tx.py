@@ -47,7 +47,7 @@ _CHECK_INTERVAL = 1.0  # how often a transaction is checked for an abort
 _STEP_GRACE = 1.0  # how long a function may handle the abort that a step raises, before it is stopped
 _CANCELED_WAIT = 1.0  # how long a canceled call waits for its last request
 _HOOK_WAIT = 60.0
-_NO_CONNECTION = "no connection to the own database became available in time: the pool may be too small"
+NO_CONNECTION = "no connection to the own database became available in time: the pool may be too small"
 FORGOTTEN = ("NOT_FOUND", "ID_EXPIRED")
 _UNDONE = ("undone", "refused", "not_contacted", "dropped")
 
@@ -64,6 +64,7 @@ class Attempt:
         self.view: View | None = None  # the latest that reported a decision
         self._numbers = itertools.count(1)
         self._pending: set[int] = set()
+        self._named: tuple[View, float] | None = None  # the response to a begin that named the own branch, and its time
         self._failure: Aborted | Rejected | UsageError | None = None  # why the transaction can no longer commit
         self.stop = Stop()
         self.aborted = threading.Event()
@@ -164,8 +165,25 @@ class Attempt:
             raise failure
         return results
 
+    def note_named_branch(self, response: View) -> None:
+        """Note the response to a begin that carried the own branch, which was the first step."""
+        self._named = response, time.monotonic()
+        next(self._numbers)
+        if is_decided(response):
+            self.view = response
+
+    def _stored_ticket(self, response: View, received_at: float) -> View:
+        self._check_not_failed()
+        match response:
+            case {"state": "active", "tickets": [{"timeout_ms": int(timeout)} as ticket]}:
+                elapsed = int((time.monotonic() - received_at) * 1000)
+                return {**ticket, "timeout_ms": max(timeout - elapsed, 1)}
+        raise Rejected("UNAVAILABLE", "the response to the begin lacks the ticket of the own branch")
+
     async def add_own_branch(self, operation: View) -> Any:
-        """Lock the keys of an own branch, and return its ticket."""
+        """Lock the keys of an own branch, unless the begin has done so, and return its ticket."""
+        if self._named:
+            return self._stored_ticket(*self._named)
         if not self.joiner:
             return await self.step("operations", "operations", [operation], _first)
         step = _json.dumps({"step_key": f"own/{self.joiner}", "operations": [operation]})
@@ -197,7 +215,7 @@ class Attempt:
                 ended = self.abort() or Rejected("ALREADY_DECIDED", f"transaction {self.id} is {view['state']}")
                 ended.add_note("it was waiting for a connection to the own database: the pool may be too small")
                 raise ended
-        raise TimeoutError(_NO_CONNECTION)
+        raise TimeoutError(NO_CONNECTION)
 
     @contextmanager
     def watched(self, heartbeat_interval: float = _ROLLBACK_WAIT) -> Iterator[None]:

@@ -40,7 +40,8 @@ class Request:
             operations = [Operation(**op | {"locks": locks(op)}) for op in submit["operations"]]
             return client.submit(operations, **options, **({"id": submit["id"]} if "id" in submit else {}))
         if "run" in fields and "join" not in fields:
-            return client.run(function, locks=locks(fields.get("own", {})), **options)
+            own = fields.get("own", {})
+            return client.run(function, locks=locks(own), lock_at_begin=own.get("named", False), **options)
         self.response["outcome"] = "ok"
         if "join" in fields:
             headers = {"assent-transaction": fields["join"]} if fields["join"] else {}
@@ -167,6 +168,7 @@ features = [
     "idempotency_keys",
     "bounded_retries",
     "stop_on_abort",
+    "named_branches",
 ]
 if effects.adapter.is_async:  # a thread cannot be canceled
     features.append("cancel")

@@ -7,7 +7,6 @@ httpx2, and wait for the participants. The hand-written one has no retries, fail
 import argparse
 import gc
 import itertools
-import json
 import statistics
 import sys
 import tempfile
@@ -25,7 +24,9 @@ from assent_tx.testing import Coordinator
 
 CLIENTS = 16
 DEBIT = text("UPDATE account SET balance = balance - 1 WHERE id = :id")
-ENTER, SEAL = text("SELECT assent_v1.enter_own(:ticket)"), text("SELECT assent_v1.seal(NULL)")
+BEGIN_OWN = text(
+    "SELECT assent_v1.begin_own(:service, :cluster, :identity, :token, :transaction, :branch, :shards, :timeout_ms)"
+)
 OPERATIONS = """
 operations:
   credit:
@@ -37,7 +38,9 @@ operations:
 
 
 def with_sdk(url, engine):
-    @Client([url], own=SQLAlchemy(engine, service="shop")).transactional(locks=lambda n: [f"account/{n}"])
+    client = Client([url], own=SQLAlchemy(engine, service="shop"))
+
+    @client.transactional(locks=lambda n: [f"account/{n}"], lock_at_begin=True)
     def transfer(tx, n):
         tx.db.execute(DEBIT, {"id": n})
         tx.defer("bank", {"op": "credit", "account": n})
@@ -52,15 +55,15 @@ def hand_written(url, engine):
         return http.post(f"/v1/transactions{path}", json=body).raise_for_status().json()
 
     def transfer(n):
-        id = post(":begin", {"id": new_id()})["id"]
+        id = new_id()
         own = {"service": "shop", "when": "own", "locks": [{"key": f"account/{n}"}]}
-        (ticket,) = post(f"/{id}/operations", {"step": 1, "operations": [own]})["results"]
+        (ticket,) = post(":begin", {"id": id, "operations": [own]})["tickets"]
         with engine.connect() as db:
-            db.execute(ENTER, {"ticket": json.dumps(ticket)})
+            script = db.scalar(BEGIN_OWN, ticket)
             db.execute(DEBIT, {"id": n})
             credit = {"service": "bank", "payload": {"op": "credit", "account": n}}
             post(f"/{id}/operations", {"step": 2, "operations": [credit]})
-            db.exec_driver_sql(json.loads(db.scalar(SEAL))["prepare"])
+            db.exec_driver_sql(script)
         assert post(f"/{id}/commit", {"wait": "completed"})["state"] == "committed"
 
     return transfer
