@@ -17,7 +17,7 @@ conformance() {
 	echo "conformance: $1 with $2"
 	"$ASSENT_BIN" conformance "$1" --run "${3-.}" --dsn "$ASSENT_TEST_DSN" -- node "test/programs/$1.js" "$2"
 }
-own='^(own|join|pool):' # the client's other cases never reach the adapter
+own='^(own|named|join|pool):' # the client's other cases never reach the adapter
 conformance participant pg
 conformance client pg
 conformance participant prisma

@@ -3,6 +3,7 @@ import { Calls } from "./awaited.js";
 import type { BranchSavepoints } from "./branch-savepoints.js";
 import { backoffMs, Deadline, ignore, LONGEST_TIMER_MS } from "./deadline.js";
 import { Aborted, OutcomeUnknown, Rejected, UsageError } from "./errors.js";
+import { isObject } from "./json.js";
 import type { Snapshot } from "./late-lock.js";
 import type { Scope } from "./nodes.js";
 import { Stop } from "./stop.js";
@@ -54,6 +55,8 @@ export class Attempt implements Steps {
   #doomed: Aborted | Rejected | UsageError | undefined;
   /** The latest response that reported the abort. */
   #aborted: Transaction | undefined;
+  /** What the response to the begin had, if that named the own branch. */
+  #named: { ticket: unknown; receivedAt: number } | undefined;
 
   constructor(api: Api, scope: Scope, id: string) {
     this.#api = api;
@@ -63,6 +66,10 @@ export class Attempt implements Steps {
 
   get trace(): Record<string, string> | undefined {
     return this.#scope.trace;
+  }
+
+  get cluster(): string | undefined {
+    return this.#scope.cluster;
   }
 
   get deadline(): Deadline {
@@ -78,9 +85,20 @@ export class Attempt implements Steps {
     return this.#aborted !== undefined;
   }
 
-  /** Adds the operation of an own branch, and returns its ticket. */
-  enlist(operation: object): Promise<unknown> {
-    return this.step("operations", { operations: [operation] }, ([ticket]) => ticket);
+  /** Notes the response to a begin that carried the own branch, which was the first step. */
+  noteNamedBranch(t: Transaction & { tickets?: unknown[] }): void {
+    this.#steps++;
+    this.#named = { ticket: t.state === "active" ? t.tickets?.[0] : undefined, receivedAt: performance.now() };
+    if (isAborted(t)) this.#noteAbort(t);
+  }
+
+  /** Adds the operation of an own branch, unless the begin has done so, and returns its ticket. */
+  async enlist(operation: object): Promise<unknown> {
+    if (!this.#named) return this.step("operations", { operations: [operation] }, ([ticket]) => ticket);
+    if (this.#doomed) throw this.#doomed;
+    const { ticket, receivedAt } = this.#named;
+    if (!isObject(ticket)) throw new Rejected("UNREACHABLE", "the response to the begin lacks the ticket of the own branch");
+    return { ...ticket, timeout_ms: Math.max(Number(ticket.timeout_ms) - Math.floor(performance.now() - receivedAt), 1) };
   }
 
   /** Returns the value of `promise`, or throws if the transaction ends first. A short wait sends no request. */

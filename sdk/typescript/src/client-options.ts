@@ -85,6 +85,14 @@ export interface OwnOptions extends CallOptions {
   locks: readonly Lock[];
 }
 
+export interface OwnRunOptions extends RunOptions, OwnOptions {
+  /**
+   * Names the own branch and its keys in the begin, which saves a request. The call then waits for its connection before it
+   * begins, for at most `timeoutMs`. Every node must support this.
+   */
+  lockAtBegin?: boolean;
+}
+
 /** @internal */
 export const CLIENT_OPTIONS: OptionNames<AssentOptions<unknown>> = {
   endpoints: true,
@@ -105,7 +113,7 @@ export const CLIENT_OPTIONS: OptionNames<AssentOptions<unknown>> = {
  *
  * @internal
  */
-export const CALL_OPTIONS: OptionNames<SubmitOptions & RunOptions & CommitOptions & OutcomeOptions & OwnOptions> = {
+export const CALL_OPTIONS: OptionNames<SubmitOptions & OwnRunOptions & CommitOptions & OutcomeOptions> = {
   idempotencyKey: true,
   id: true,
   timeoutMs: true,
@@ -114,5 +122,6 @@ export const CALL_OPTIONS: OptionNames<SubmitOptions & RunOptions & CommitOption
   wait: true,
   labels: true,
   locks: true,
+  lockAtBegin: true,
   signal: true,
 };

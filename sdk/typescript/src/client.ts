@@ -8,6 +8,7 @@ import {
   type CommitOptions,
   type OutcomeOptions,
   type OwnOptions,
+  type OwnRunOptions,
   type RunOptions,
   type SubmitOptions,
 } from "./client-options.js";
@@ -23,7 +24,7 @@ import { rejectBytesVariable } from "./messages.js";
 import { assertOutside, inside } from "./nesting.js";
 import type { Scope } from "./nodes.js";
 import { checkOptions } from "./options.js";
-import { MaybePrepared, OwnBranches } from "./own.js";
+import { MaybePrepared, type NamedBranch, OwnBranches } from "./own.js";
 import { type ReservedWork, ReserveFirst, reserveFirstArguments } from "./reserve-first.js";
 import { BackgroundChecks } from "./return-early.js";
 import { Slots, TIMELY_SHARE } from "./slots.js";
@@ -45,6 +46,7 @@ const TRIES = 10;
 const RESERVE_FIRST_LIMIT = 128;
 /** How long a call keeps trying beyond its transaction's timeout. */
 const GRACE_MS = 10_000;
+const UPGRADE = "upgrade every node of the cluster: this one does not support branches that are named at the begin";
 
 /** The headers of a request, from `node:http` or the Fetch API. */
 export type IncomingHeaders = { get(name: string): string | null } | Record<string, string | string[] | undefined>;
@@ -183,15 +185,16 @@ export class Assent<Db = never> {
    * @throws {OutcomeUnknown} if the transaction may have committed. After any other error, it has not.
    */
   run<T>(work: Work<Tx, T>): Promise<T>;
-  run<T>(options: RunOptions & OwnOptions, work: Work<Tx<Db>, T>): Promise<T>;
+  run<T>(options: OwnRunOptions, work: Work<Tx<Db>, T>): Promise<T>;
   run<T>(options: RunOptions, work: Work<Tx, T>): Promise<T>;
-  async run<T>(first: (RunOptions & Partial<OwnOptions>) | Work<Tx, T>, second?: Work<Tx, T> | Work<Tx<Db>, T>): Promise<T> {
+  async run<T>(first: Partial<OwnRunOptions> | Work<Tx, T>, second?: Work<Tx, T> | Work<Tx<Db>, T>): Promise<T> {
     const options = typeof first === "function" ? {} : first;
     const work = (typeof first === "function" ? first : second) as Work<Tx<Db>, T>;
     if (typeof work !== "function") throw new UsageError("run needs a function as its last argument");
     checkOptions("run", options, CALL_OPTIONS);
     assertOutside();
-    const { locks, timeoutMs, idleTimeoutMs = IDLE_TIMEOUT_MS, tries = TRIES, labels } = options;
+    const { locks, lockAtBegin, timeoutMs, idleTimeoutMs = IDLE_TIMEOUT_MS, tries = TRIES, labels } = options;
+    if (lockAtBegin && !locks) throw new UsageError("lockAtBegin applies to an own branch: name its keys in locks");
     const own = locks && this.#ownBranches();
     const begin = {
       timeout: duration(timeoutMs),
@@ -200,15 +203,15 @@ export class Assent<Db = never> {
       idempotency_key: keyOf(options),
     };
     let previous: Attempt | undefined;
-    let cluster: string | undefined;
+    const limitMs = timeoutMs ?? RUN_TIMEOUT_MS;
     for (let tried = 1; ; tried++) {
-      const scope: Scope = { ...this.#scope((timeoutMs ?? RUN_TIMEOUT_MS) + GRACE_MS, options), cluster };
-      const attempt = await this.#begin(scope, begin, previous?.id, options.wait);
+      const named = own && lockAtBegin ? await own.name(locks, this.#deadline(limitMs, options)) : undefined;
+      const attempt = await this.#begin(begin, options, previous, named);
       const unwatch = attempt.watch(idleTimeoutMs / 3);
       let commitRequested = false;
       try {
         const perform = (db?: Db): Promise<T> => attempt.perform(() => inside(attempt.id, () => work(new Tx(attempt, db))));
-        const value = await (own ? own.prepare(attempt, locks, perform) : perform()).finally(unwatch);
+        const value = await (own ? own.prepare(attempt, locks, perform, named) : perform()).finally(unwatch);
         commitRequested = true;
         await attempt.commit(options.wait);
         return value;
@@ -226,8 +229,7 @@ export class Assent<Db = never> {
         }
       }
       previous = attempt;
-      cluster = scope.cluster;
-      await scope.deadline.sleep(backoffMs(tried - 1, 25));
+      await attempt.deadline.sleep(backoffMs(tried - 1, 25));
     }
   }
 
@@ -249,6 +251,8 @@ export class Assent<Db = never> {
       checkOptions("join", options, CALL_OPTIONS);
       if (!Array.isArray(options.locks))
         throw new UsageError('join needs the keys to lock, as in join(headers, { locks: ["items/1"] }, …)');
+      if ((options as OwnRunOptions).lockAtBegin)
+        throw new UsageError("join cannot take lockAtBegin, because its transaction has already begun");
       if (keyOf(options))
         throw new UsageError("join cannot take an idempotency key: give it to the caller that begins the transaction");
       return await own.prepare(joined, options.locks, (db) =>
@@ -342,28 +346,39 @@ export class Assent<Db = never> {
     }
   }
 
+  /** Begins a transaction. If this throws, it has released the connection of `named`. */
   async #begin(
-    scope: Scope,
     body: { idempotency_key?: string },
-    retryOf: string | undefined,
-    wait: RunOptions["wait"],
+    options: RunOptions,
+    previous: Attempt | undefined,
+    named: NamedBranch<Db> | undefined,
   ): Promise<Attempt> {
     const key = body.idempotency_key;
-    return this.#ids.use(key, retryOf, async (id) => {
-      const attempt = new Attempt(this.#api, scope, id);
-      const requestedAt = performance.now();
-      const t = await this.#api.call(scope, {
-        path: "/v1/transactions:begin",
-        adds: "transaction",
-        body: { id, retry_of: retryOf, ...body },
-        key,
-        onUnanswered: () => attempt.sendLast("rollback"), // which also rejects a begin that arrives after it
-        accept: (response) => asTransaction(response, id) ?? asHolder(response, id, key),
+    try {
+      const scope = { ...this.#scope((options.timeoutMs ?? RUN_TIMEOUT_MS) + GRACE_MS, options), cluster: previous?.cluster };
+      return await this.#ids.use(key, previous?.id, async (id) => {
+        const attempt = new Attempt(this.#api, scope, id);
+        const requestedAt = performance.now();
+        const t = await this.#api.call(scope, {
+          path: "/v1/transactions:begin",
+          adds: "transaction",
+          body: { id, retry_of: previous?.id, ...body, operations: named && [named.operation] },
+          key,
+          onUnanswered: () => attempt.sendLast("rollback"), // which also rejects a begin that arrives after it
+          accept: (response) => asTransaction(response, id) ?? asHolder(response, id, key),
+        });
+        if (t.id === id) {
+          if (named) attempt.noteNamedBranch(t);
+          return attempt;
+        }
+        named?.connection.release();
+        const deadline = new Deadline(completionLeftMs(t, requestedAt), scope.deadline.signal);
+        throw new Replayed(options.wait || deadline.passed ? t : await awaitHolder(this.#api, { ...scope, deadline }, t));
       });
-      if (t.id === id) return attempt;
-      const deadline = new Deadline(completionLeftMs(t, requestedAt), scope.deadline.signal);
-      throw new Replayed(wait || deadline.passed ? t : await awaitHolder(this.#api, { ...scope, deadline }, t));
-    });
+    } catch (error) {
+      named?.connection.release();
+      throw explainOldNode(error);
+    }
   }
 
   #ownBranches(): OwnBranches<Db> {
@@ -372,9 +387,13 @@ export class Assent<Db = never> {
     return this.#own;
   }
 
-  #scope(ms: number, { signal }: CallOptions): Scope {
+  #deadline(ms: number, { signal }: CallOptions): Deadline {
     if (Number.isNaN(ms) || typeof ms !== "number") throw new UsageError("timeoutMs must be a number of milliseconds");
-    const deadline = new Deadline(ms, signal);
+    return new Deadline(ms, signal);
+  }
+
+  #scope(ms: number, options: CallOptions): Scope {
+    const deadline = this.#deadline(ms, options);
     if (!this.#trace) return { deadline };
     const injected: Record<string, string> = {};
     this.#trace(injected);
@@ -384,6 +403,11 @@ export class Assent<Db = never> {
     );
     return { deadline, trace: Object.fromEntries(sendable) };
   }
+}
+
+function explainOldNode(error: unknown): unknown {
+  if (!(error instanceof Rejected) || error.reason !== "UNKNOWN_FIELD" || error.details.field !== "operations") return error;
+  return new Rejected(error.reason, "the begin cannot carry operations", { ...error.details, hint: UPGRADE });
 }
 
 function transactionIn(headers: IncomingHeaders): string {

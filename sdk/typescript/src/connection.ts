@@ -56,9 +56,10 @@ export class PoolConnection<Db> implements Connection<Db> {
     return this.#runningSince === undefined ? 0 : performance.now() - this.#runningSince;
   }
 
-  async begin(enter: string, argument: string): Promise<string> {
+  async begin(enter: string, ...args: string[]): Promise<string> {
+    const literals = args.map((arg) => this.#client.escapeLiteral(arg)).join(", ");
     const [reply = "", level = ""] = await this.#firstRow(
-      `${this.#begin}; SELECT assent_v1.${enter}(${this.#client.escapeLiteral(argument)}), current_setting('transaction_isolation')`,
+      `${this.#begin}; SELECT assent_v1.${enter}(${literals}), current_setting('transaction_isolation')`,
     );
     this.isolation = hasSnapshot(level) ? level : "read committed"; // which is also how "read uncommitted" behaves
     return reply;

@@ -38,7 +38,7 @@ export interface Connection<Db> {
   /** @internal How long the current statement has been running, or 0 if there is none. */
   readonly statementAgeMs: number;
   /** Begins a local transaction, and calls a function of the schema in the same round trip. */
-  begin(enter: "enter_watched" | "enter_own", argument: string): Promise<string>;
+  begin(enter: "enter_watched" | "begin_own", ...args: string[]): Promise<string>;
   query(sql: string, values?: (string | null)[]): Promise<string>;
   /** Calls `work` with a handle that is valid until it returns. `watch` sees each of its statements. */
   lend<T>(work: (db: Db) => T | PromiseLike<T>, watch?: WatchStatement): Promise<T>;

@@ -6,6 +6,7 @@ export type {
   CommitOptions,
   OutcomeOptions,
   OwnOptions,
+  OwnRunOptions,
   RunOptions,
   SubmitOptions,
 } from "./client-options.js";

@@ -480,7 +480,10 @@ test("a role that cannot update the functions starts only if they are current", 
     cleanup(() => service.close());
     return service.register().then(() => service);
   }
-  await (await start("/owner", database.pool)).close(); // if it registered again, it would restore the functions
+  const owner = await start("/owner", database.pool);
+  // Its first call, or another registration, would restore the functions.
+  await fetch(`${server.url}/owner/in-doubt`);
+  await owner.close();
   await database.pool.query("GRANT ALL ON ALL TABLES IN SCHEMA public TO pg_monitor");
   await start("/current", restricted);
   await database.pool.query("DROP FUNCTION assent_v1.cancel_overdue");

@@ -35,7 +35,7 @@ async function withSdk() {
   await service.register();
   const assent = new Assent({ endpoints: coordinator.url, own: fromPg(shop.pool, { service: "shop-db" }) });
   return (account) =>
-    assent.run({ locks: [`account/${account}`] }, async (tx) => {
+    assent.run({ locks: [`account/${account}`], lockAtBegin: true }, async (tx) => {
       await tx.db.query(UPDATE, [-1, account]);
       await tx.defer("bank-sdk", { account, amount: 1 }, { locks: [`account/${account}`] });
     });
@@ -60,6 +60,7 @@ async function send(path, body, method = "POST") {
   return value;
 }
 
+const TICKET = ["service", "cluster", "identity", "token", "transaction", "branch", "shards", "timeout_ms"];
 const replyOf = (result) => JSON.parse(Object.values([result].flat().at(-1).rows[0])[0]);
 const begin = async (db, enter, argument) =>
   replyOf(
@@ -108,17 +109,17 @@ async function byHand() {
     const id = newId();
     const path = `/v1/transactions/${id}`;
     const locks = [{ key: `account/${account}` }];
-    await send("/v1/transactions:begin", { id });
-    const { results } = await send(`${path}/operations`, { step: 1, operations: [{ service: "shop-db", when: "own", locks }] });
+    const { tickets } = await send("/v1/transactions:begin", { id, operations: [{ service: "shop-db", when: "own", locks }] });
+    const ticket = TICKET.map((name) => escapeLiteral(String(tickets[0][name])));
     const db = await shop.pool.connect();
     try {
-      await begin(db, "enter_own", results[0]);
+      const [, entered] = await db.query(`BEGIN; SELECT assent_v1.begin_own(${ticket}) AS script`);
       await db.query(UPDATE, [-1, account]);
       await send(`${path}/operations`, {
         step: 2,
         operations: [{ service: "bank-hand", payload: { account, amount: 1 }, locks }],
       });
-      await db.query(replyOf(await db.query("SELECT assent_v1.seal()")).prepare);
+      await db.query(entered.rows[0].script);
     } finally {
       db.release();
     }

@@ -47,10 +47,13 @@ async function call(assent, request, progress, signal) {
     );
     return { outcome: "ok" };
   }
-  return assent.run({ ...options, locks, idleTimeoutMs: request.idle_timeout_ms, tries: request.tries }, async (tx) => {
-    progress.tries++;
-    return { outcome: "committed", id: tx.id, results: await take(tx, request.run) };
-  });
+  return assent.run(
+    { ...options, locks, lockAtBegin: request.own?.named, idleTimeoutMs: request.idle_timeout_ms, tries: request.tries },
+    async (tx) => {
+      progress.tries++;
+      return { outcome: "committed", id: tx.id, results: await take(tx, request.run) };
+    },
+  );
 }
 
 function describe(error) {
@@ -80,6 +83,7 @@ console.log(
       "stop_on_abort",
       "codes",
       "positions",
+      "named_branches",
     ],
   }),
 );
