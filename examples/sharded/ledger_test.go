@@ -258,7 +258,7 @@ func (s *system) outage(t *testing.T) {
 		}
 	}
 	s.thirdServer.Kill()
-	first := background(submit(52, 51)) // reveals the outage
+	first := background(submit(52, 51))                        // reveals the outage
 	testkit.Await(t, "db-3 is known to be down", func() bool { // a submission then aborts without having begun
 		probe := assent.Submission{ID: assent.NewID(), Timeout: 200 * time.Millisecond, Operations: transfer(58, 57)}
 		_, err := s.Client.Submit(ctx, probe)

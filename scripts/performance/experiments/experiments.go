@@ -71,7 +71,7 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) error {
 	flags := o.flags()
 	flags.SetOutput(progress)
 	flags.Usage = func() {
-		fmt.Fprintln(progress, usage)
+		fmt.Fprint(progress, usage, "\n")
 		flags.PrintDefaults()
 	}
 	if len(args) == 0 || args[0] == "-h" {
