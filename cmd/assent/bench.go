@@ -44,7 +44,7 @@ type benchCmd struct {
 	ServiceTime  time.Duration `help:"With --rate: time that the first HTTP participant takes for each call."`
 	Workers      int           `placeholder:"N" help:"With --service-time: number of calls that the participant serves at once, while the others queue inside it (default: no limit)."`
 	Payments     []string      `placeholder:"FORM" help:"With postgres, postgres-agents or mysql: compare these forms of a payment in alternating rounds: reservations, statements or loop; or, on PostgreSQL, changes and plain. Each takes --duration."`
-	Orders       []string      `placeholder:"FORM" help:"With postgres or mysql: compare these forms of an order in alternating rounds: inside, separate, early, first, own, bare, saga or plain. Each takes --duration. Replaces the databases assent_bench_FORM_orders, _payments and _stock, on one to three servers."`
+	Orders       []string      `placeholder:"FORM" help:"With postgres or mysql: compare these forms of an order in alternating rounds: inside, separate, early, first, own, named, bare, saga or plain. Each takes --duration. Replaces the databases assent_bench_FORM_orders, _payments and _stock, on one to three servers."`
 	Pause        time.Duration `help:"With --orders: time that each client waits between orders, so that one does not queue behind the background work of the last."`
 	Hot          bool          `help:"With --payments: credit one account instead of random ones. With --orders: take the same item. With --rate: lock the same key at the first participant."`
 	Delay        time.Duration `help:"With --payments: time to add to each round trip from the coordinator to a separate agent."`
@@ -97,8 +97,8 @@ The audit also checks that nothing stays reserved.
 
 With --orders, the last form is the baseline; early is inside with a client that returns early,
 and first is inside with a client that reserves before it takes a connection. The form own has three
-own branches, which MariaDB does not support; bare prepares the same writes without a coordinator.
-With several forms, allow 250 connections on each server.
+own branches, which MariaDB does not support, and named names them at the begin; bare prepares
+the same writes without a coordinator. With several forms, allow 250 connections on each server.
 
   assent bench --participants postgres --dsn postgres://postgres@db1 --dsn postgres://postgres@db2 --orders inside,plain
 

@@ -32,15 +32,30 @@ func (s *shop) writes(id string) []shopWrite {
 
 // placeOwn places an order as three own branches.
 func (s *shop) placeOwn(ctx context.Context, client *assent.Client, id string) error {
+	return s.runBranches(ctx, client, s.writes(id))
+}
+
+// placeNamed places the same order, but names its branches at the begin.
+func (s *shop) placeNamed(ctx context.Context, client *assent.Client, id string) error {
 	writes := s.writes(id)
+	branches := make([]assent.Option, len(writes))
+	for i, w := range writes {
+		branches[i] = assent.WithBranch(s.ownDatabase(w.database), assent.Exclusive(w.key))
+	}
+	return s.runBranches(ctx, client, writes, branches...)
+}
+
+func (s *shop) ownDatabase(database int) assent.OwnDatabase {
+	return assent.OwnDatabase{
+		Service: s.service(database), DB: s.dbs[database], MySQL: s.engine.mysql, MultiStatements: true, Isolation: sql.LevelReadCommitted,
+	}
+}
+
+func (s *shop) runBranches(ctx context.Context, client *assent.Client, writes []shopWrite, options ...assent.Option) error {
 	// An interrupted order must still finish, or its prepared branches would block the next run.
 	err := client.Run(context.WithoutCancel(ctx), func(ctx context.Context, tx *assent.Tx) error {
 		for _, w := range writes {
-			database := assent.OwnDatabase{
-				Service: s.service(w.database), DB: s.dbs[w.database], MySQL: s.engine.mysql, MultiStatements: true,
-				Isolation: sql.LevelReadCommitted,
-			}
-			err := tx.Own(ctx, database, func(ctx context.Context, local *sql.Tx) error {
+			err := tx.Own(ctx, s.ownDatabase(w.database), func(ctx context.Context, local *sql.Tx) error {
 				_, err := local.ExecContext(ctx, w.sql, w.args...)
 				return err
 			}, assent.Exclusive(w.key))
@@ -49,7 +64,7 @@ func (s *shop) placeOwn(ctx context.Context, client *assent.Client, id string) e
 			}
 		}
 		return nil
-	}, assent.WithTimeout(paymentTimeout), assent.Completed())
+	}, append(options, assent.WithTimeout(paymentTimeout), assent.Completed())...)
 	if err == nil {
 		s.placed.Add(1)
 	}

@@ -81,8 +81,10 @@ var sections = []section{
 		ordersBenchmark("mariadb-orders", "inside,plain,saga"+twoMariaDB, orderCosts("MariaDB orders")...),
 	}},
 	{"Orders as own branches", slices.Concat(
-		ownBenchmarks("PostgreSQL", onePostgres),
-		ownBenchmarks("MySQL", oneMySQL),
+		ownBenchmarks("PostgreSQL", "named", onePostgres),
+		ownBenchmarks("PostgreSQL", "own", onePostgres),
+		ownBenchmarks("MySQL", "named", oneMySQL),
+		ownBenchmarks("MySQL", "own", oneMySQL),
 	)},
 	{"Interactive transactions", []benchmark{tpccBenchmark("tpcc", "PostgreSQL, like TPC-C, 8 clients", "")}},
 	{"One-shot requests that return rows", []benchmark{
@@ -169,17 +171,20 @@ func orderCosts(workload string) []comparison {
 	}
 }
 
-func ownBenchmarks(title, flags string) []benchmark {
-	name, workload := strings.ToLower(title)+"-own", title+" own branches"
+func ownBenchmarks(title, form, flags string) []benchmark {
+	name, workload := strings.ToLower(title)+"-"+form, title+" own branches"
+	if form == "named" {
+		workload += ", named at the begin"
+	}
 	flags += " --concurrency 16 --duration 6s --warmup 4s"
 	return []benchmark{
-		ordersBenchmark(name, "own,bare,plain"+flags,
-			comparison{"own", "plain", row{workload, rate, plainCommits}},
-			comparison{"own", "bare", row{workload, rate, "floor"}},
-			comparison{"own", "plain", row{workload, cpuTime, plainCommits}},
-			comparison{"own", "plain", row{workload, statements, plainCommits}}),
-		ordersBenchmark(name+"-hot", "own,plain --hot"+flags,
-			comparison{"own", "plain", row{workload + ", hot item", rate, plainCommits}}),
+		ordersBenchmark(name, form+",bare,plain"+flags,
+			comparison{form, "plain", row{workload, rate, plainCommits}},
+			comparison{form, "bare", row{workload, rate, "floor"}},
+			comparison{form, "plain", row{workload, cpuTime, plainCommits}},
+			comparison{form, "plain", row{workload, statements, plainCommits}}),
+		ordersBenchmark(name+"-hot", form+",plain --hot"+flags,
+			comparison{form, "plain", row{workload + ", hot item", rate, plainCommits}}),
 	}
 }
 

@@ -118,11 +118,12 @@ func TestBenchOrdersPassesItsAudit(t *testing.T) {
 
 func TestBenchOwnBranchesCountsStatements(t *testing.T) {
 	t.Parallel()
-	flags := strings.Fields("--participants postgres --orders own,bare --hot --concurrency 2 --rounds 1 --duration 300ms --warmup 50ms --dsn")
+	flags := strings.Fields("--participants postgres --orders named,own,bare --hot --concurrency 2 --rounds 1 --duration 300ms --warmup 50ms --dsn")
 	r := benchReport[bench.OrdersReport](t, append(flags, startBenchPostgres(t))...)
-	const bare = 3 * 4                                               // BEGIN, the write, PREPARE TRANSACTION and COMMIT PREPARED in each database
-	const own = bare + 3*5                                           // also begin_own, the three statements of the seal, and the vote
-	if r.Forms[0].Statements < own || r.Forms[1].Statements < bare { // the agents' background work counts too
+	const bare = 3 * 4     // BEGIN, the write, PREPARE TRANSACTION and COMMIT PREPARED in each database
+	const own = bare + 3*5 // also begin_own, the three statements of the seal, and the vote
+	// The agents' background work counts too.
+	if min(r.Forms[0].Statements, r.Forms[1].Statements) < own || r.Forms[2].Statements < bare {
 		t.Errorf("got %+v, want at least %d and %d statements", r.Forms, own, bare)
 	}
 }

@@ -18,7 +18,8 @@ import (
 
 // BenchmarkCommand runs the command that follows the test's flags, and passes its output on. For each {postgres},
 // {mysql}, {redis}, {kafka}, {nats} or {rabbitmq} in the arguments, it starts a server and substitutes its DSN.
-// {mysql-8.4} is that version from `scripts/install-test-deps.sh servers`, with its default of a binary log.
+// {mysql-8.4} is that version from `scripts/install-test-deps.sh servers`, with its default of a binary log, and with
+// any flags in MYSQLD_FLAGS.
 // This is how scripts/performance gets its servers. The default command measures two PostgreSQL agents.
 func BenchmarkCommand(b *testing.B) {
 	args := slices.Clone(flag.Args())
@@ -51,5 +52,5 @@ func startBenchMySQL84(t testing.TB) string {
 		t.Fatal(err)
 	}
 	t.Setenv(mysqltest.InstallationVariable, installation)
-	return "mysql://root@" + mysqltest.Start(t, mysqltest.Options{Binlog: true}).Address
+	return "mysql://root@" + mysqltest.Start(t, mysqltest.Options{Binlog: true, Flags: strings.Fields(os.Getenv("MYSQLD_FLAGS"))}).Address
 }
