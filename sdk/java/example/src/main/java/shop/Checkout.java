@@ -12,7 +12,7 @@ class Checkout {
     this.orders = orders;
   }
 
-  @AssentTransactional(locks = "orders/#{#id}")
+  @AssentTransactional(locks = "orders/#{#id}", lockAtBegin = true)
   public void place(long id, int account, long price, String email) {
     orders.save(new Order(id, account, price, email));
     Tx tx = Tx.current();

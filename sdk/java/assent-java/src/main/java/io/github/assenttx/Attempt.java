@@ -3,8 +3,10 @@ package io.github.assenttx;
 import java.lang.System.Logger.Level;
 import java.sql.SQLException;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.SortedMap;
 import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.UnaryOperator;
@@ -65,9 +67,10 @@ final class Attempt {
   }
 
   /** Runs the function and commits. The local transaction has ended when this throws, because a rollback would wait for it. */
-  <T extends @Nullable Object, E extends Throwable> T run(TxOptions options, @Nullable OwnDatabase own, Assent.Work<T, E> work) throws E {
+  <T extends @Nullable Object, E extends Throwable> T run(Begin.Begun begun, TxOptions options, @Nullable OwnDatabase own,
+      Assent.Work<T, E> work) throws E {
     startWatching(Math.min(WATCH_MILLIS, options.idleTimeout.toMillis() / 3), () -> heartbeat(options.idleTimeout));
-    try (LocalWork local = own == null ? null : enter(own, options)) {
+    try (LocalWork local = own == null ? null : enter(own, options, begun)) {
       T result = perform(local, work);
       Transaction committed = commit(options, local);
       if (own != null && local != null) {
@@ -82,7 +85,7 @@ final class Attempt {
   <T extends @Nullable Object, E extends Throwable> T join(TxOptions options, OwnDatabase own, Assent.Work<T, E> work) throws E {
     joinKey = "own/" + own.service();
     LocalWork entered = null;
-    try (LocalWork local = enter(own, options)) {
+    try (LocalWork local = enter(own, options, null)) {
       entered = local;
       startWatching(WATCH_MILLIS, this::hasEnded);
       return perform(local, work);
@@ -152,17 +155,24 @@ final class Attempt {
   }
 
   /**
-   * Takes a connection and the keys. The coordinator cannot see a wait for a connection, so a new transaction holds no key during it.
-   * A join's transaction may hold keys already, so joins must not fill the pool while they wait for theirs.
+   * Takes a connection and the keys, unless the begin has taken both. The coordinator cannot see a wait for a connection, so a new
+   * transaction holds no key during it. A join's transaction may hold keys already, so joins must not fill the pool while they wait for
+   * theirs.
+   *
+   * @param begun null in a join
    */
-  private LocalWork enter(OwnDatabase own, TxOptions options) {
+  private LocalWork enter(OwnDatabase own, TxOptions options, Begin.@Nullable Begun begun) {
     String joined = own.service() + " has already joined transaction " + id + ", and can do so only once";
     try {
-      Json ticket = joinKey == null ? null : requestJoinTicket(own, options);
-      LocalWork local = connect(own, options);
+      Json ticket = begun == null ? requestJoinTicket(own, options) : Json.NULL;
+      LocalWork named = begun == null ? null : begun.named();
+      LocalWork local = named == null ? connect(own, options) : named;
       try {
         Dialect dialect = own.database().checkOwnBranch(local);
-        local.enterOwn(dialect, ticket == null ? requestTicket(own, options, dialect) : ticket, own.database().routines());
+        if (begun != null) {
+          ticket = named == null ? requestTicket(own, options, dialect) : namedTicket(begun.view());
+        }
+        local.enterOwn(dialect, ticket, own.database().routines());
         if (local.hasSnapshot()) {
           snapshot = new Snapshot(own.service(), options.locks);
         }
@@ -174,24 +184,28 @@ final class Attempt {
     } catch (RejectedException e) {
       throw e.reason().equals("STEP_CONFLICT") ? new IllegalStateException(joined) : e;
     } catch (SQLException e) {
-      if (Sql.lacksTables(e)) {
-        throw new AssentException(Sql.TABLES_MISSING + ". Also check that the agent of " + own.service() + " uses this database", e);
-      }
       throw switch (String.valueOf(e.getSQLState())) {
         case "AS003" -> explainEnd(e);
         case "AS004", "XAE08" -> new IllegalStateException(joined, e); // the latter is a duplicate XID
-        case "42000" -> new AssentException(Sql.message(e) + ": check that the agent of " + own.service() + " uses this database and that "
-            + "this account has the privileges in docs/guides/own-branches.md#on-mysql", e);
-        case "3F000", "42883" -> new AssentException("the database lacks the schema assent_v1: check that the agent of " + own.service()
-            + " uses this database, and see `assent schema postgres`", e);
-        default -> new AssentException("cannot begin the own branch of " + own.service() + ": " + Sql.message(e), e);
+        default -> own.cannotBegin(e);
       };
     }
   }
 
+  /** Returns the ticket in the response to a begin. The branch has its connection already, so the ticket's timeout is still current. */
+  private Json namedTicket(Json view) {
+    stepNumbers.incrementAndGet(); // the begin has taken the first step
+    noteAbort(view);
+    checkHealthy();
+    List<Json> tickets = view.get("tickets").elements();
+    if (tickets.size() != 1) {
+      throw poison("the begin has returned no ticket");
+    }
+    return tickets.get(0);
+  }
+
   private Json requestTicket(OwnDatabase own, TxOptions options, Dialect dialect) {
-    dialect.checkOwnBranches();
-    List<Json> branch = List.of(Json.object("service", own.service(), "when", dialect.when(), "locks", Lock.encode(options.locks, null)));
+    List<Json> branch = own.branch(dialect, options.locks);
     Json body = joinKey == null ? nextStep("operations", branch) : Json.object("step_key", joinKey, "operations", branch);
     return operate(body, 1).get("results").elements().get(0);
   }
@@ -215,20 +229,10 @@ final class Attempt {
   }
 
   private LocalWork connect(OwnDatabase own, TxOptions options) throws SQLException {
-    LocalWork local = null;
-    Watchdog watchdog = new Watchdog(deadline, this::hasEnded);
-    try {
-      local = own.database().begin(joinKey == null ? Admission.Kind.INITIATOR : Admission.Kind.JOIN, options.isolation, deadline);
-    } catch (SQLException | RuntimeException e) {
-      if (!watchdog.hasFired()) {
-        throw e;
-      }
-    } finally {
-      watchdog.stop();
-    }
+    LocalWork local = own.connect(joinKey == null ? Admission.Kind.INITIATOR : Admission.Kind.JOIN, options, deadline, this::hasEnded);
     if (local == null) {
       checkHealthy();
-      throw new AssentException("no connection to the database of " + own.service() + " became free in time", null);
+      throw own.noConnection();
     }
     return local;
   }
@@ -415,13 +419,18 @@ final class Attempt {
     }
   }
 
-  void lock(String service, List<Lock> locks) {
+  /** Locks keys by service. The step lists the services in the order of their names, so that a repeated join sends the same body. */
+  void lock(SortedMap<String, List<Lock>> locks) {
     Snapshot taken = snapshot;
-    String late = taken == null ? null : taken.refusal(service, locks);
-    if (late != null) {
-      throw refuse(late, null);
-    }
-    step("/locks", nextStep("locks", Lock.encode(locks, service)), view -> view);
+    List<Json> encoded = new ArrayList<>();
+    locks.forEach((service, keys) -> {
+      String late = taken == null ? null : taken.refusal(service, keys);
+      if (late != null) {
+        throw refuse(late, null);
+      }
+      keys.forEach(key -> encoded.add(key.toJson(service)));
+    });
+    step("/locks", nextStep("locks", encoded), view -> view);
   }
 
   /** Sends a step. {@code view} finds the transaction in the response. */

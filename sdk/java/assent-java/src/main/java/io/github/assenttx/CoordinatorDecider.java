@@ -27,7 +27,7 @@ final class CoordinatorDecider implements Decider {
   @Override
   public Json submit(TxOptions options, List<Operation> operations, boolean orderLater, Deadline deadline) {
     NewWork work = failFast ? NewWork.FAILING_FAST : NewWork.TRANSACTION;
-    Json decidedBy = Json.object("service", service, "locks", Lock.encode(options.locks, null), "fail_fast", failFast ? true : null,
+    Json decidedBy = Json.object("service", service, "locks", Lock.encode(options.locks), "fail_fast", failFast ? true : null,
         "order_later", orderLater ? true : null);
     Json response;
     try {

@@ -50,7 +50,7 @@ record Handler<P>(Type payloadType, Participant.ResultHandler<P> code, List<Lock
         return "{$1}";
       }), lock.mode()));
     }
-    List<Json> encoded = Lock.encode(templates, null);
+    List<Json> encoded = Lock.encode(templates);
     return encoded == null ? Map.of() : Map.of("params", params, "locks", encoded);
   }
 

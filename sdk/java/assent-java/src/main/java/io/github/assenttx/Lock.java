@@ -28,8 +28,12 @@ public record Lock(String key, Mode mode) {
     return new Lock(key, Mode.UPDATE);
   }
 
-  static @Nullable List<Json> encode(List<Lock> locks, @Nullable String service) {
-    return locks.isEmpty() ? null
-        : locks.stream().map(l -> Json.object("service", service, "key", l.key, "mode", l.mode.name().toLowerCase(Locale.ROOT))).toList();
+  /** Encodes the locks of an operation, which belong to its service. */
+  static @Nullable List<Json> encode(List<Lock> locks) {
+    return locks.isEmpty() ? null : locks.stream().map(lock -> lock.toJson(null)).toList();
+  }
+
+  Json toJson(@Nullable String service) {
+    return Json.object("service", service, "key", key, "mode", mode.name().toLowerCase(Locale.ROOT));
   }
 }

@@ -19,7 +19,7 @@ public final class Operation {
 
   /** Returns a prepared operation. Without locks, it takes those that the service has declared, or else locks the whole service. */
   public static Operation of(String service, Object payload, Lock... locks) {
-    return new Operation(Map.of("service", service), payload).with("locks", Lock.encode(List.of(locks), null));
+    return new Operation(Map.of("service", service), payload).with("locks", Lock.encode(List.of(locks)));
   }
 
   /** Returns an action. It runs before the decision if it has an undo, and otherwise after the commit. */

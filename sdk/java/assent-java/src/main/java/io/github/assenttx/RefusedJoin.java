@@ -45,7 +45,7 @@ final class RefusedJoin {
 
   /** Only the owner may roll back. This branch is never prepared, so it votes no, or aborts at once if it is the service's second. */
   private static void addBranch(Session session, String id, OwnDatabase own, Dialect dialect, Deadline until) throws NoResponseException {
-    List<Json> locks = Lock.encode(List.of(Lock.shared("assent-abort/" + id)), null);
+    List<Json> locks = Lock.encode(List.of(Lock.shared("assent-abort/" + id)));
     Json step = Json.object("step_key", "own/" + own.service() + "/abort",
         "operations", List.of(Json.object("service", own.service(), "when", dialect.when(), "locks", locks)));
     session.call("POST", "/v1/transactions/" + id + "/operations", step, until, Json::isObject);

@@ -1,10 +1,14 @@
 package io.github.assenttx;
 
 import java.sql.Connection;
+import java.util.Collection;
+import java.util.Comparator;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.SortedMap;
+import java.util.TreeMap;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
@@ -139,7 +143,22 @@ public final class Tx {
    * and fails the transaction. Name that key in {@link TxOptions#locking}, or in the annotation.
    */
   public void lock(String service, Lock... locks) {
-    attempt.lock(service, List.of(locks));
+    attempt.lock(new TreeMap<>(Map.of(service, List.of(locks))));
+  }
+
+  /** Acquires locks at several services in one step. The map's keys are the services' names. Without any lock, it sends nothing. */
+  public void lock(Map<String, ? extends Collection<Lock>> locks) {
+    SortedMap<String, List<Lock>> sorted = new TreeMap<>();
+    locks.forEach((service, keys) -> sorted.put(service, inStableOrder(keys)));
+    if (!sorted.values().stream().allMatch(List::isEmpty)) {
+      attempt.lock(sorted);
+    }
+  }
+
+  /** A set's order can differ between JVMs. A list keeps its order. */
+  private static List<Lock> inStableOrder(Collection<Lock> locks) {
+    return locks instanceof List<Lock> list ? List.copyOf(list)
+        : locks.stream().sorted(Comparator.comparing(Lock::key).thenComparing(Lock::mode)).toList();
   }
 
   private <T> @Nullable T execute(Operation operation, boolean mayOnlyRead, Class<T> resultType) {

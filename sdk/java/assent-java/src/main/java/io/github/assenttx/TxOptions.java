@@ -22,6 +22,7 @@ public final class TxOptions {
   int tries = 10;
   Map<String, String> labels = Map.of();
   List<Lock> locks = List.of();
+  boolean lockAtBegin;
   boolean own = true;
   boolean decided;
   Database.@Nullable Isolation isolation;
@@ -36,6 +37,14 @@ public final class TxOptions {
   /** Returns the defaults, with the locks of the own branch or local commit. An own branch without locks locks its whole service. */
   public static TxOptions locking(Lock... locks) {
     return defaults().with(o -> o.locks = List.of(locks));
+  }
+
+  /**
+   * Acquires the own branch's locks in the request that begins the transaction, which saves a request and a write to the log. The call then
+   * takes its connection before that request. All nodes must be newer than 0.14.0. A join cannot use this option.
+   */
+  public TxOptions lockAtBegin() {
+    return with(o -> o.lockAtBegin = true);
   }
 
   /** Sets the id of a submission, from {@link Assent#newId}. Submissions with the same id are executed once. */
@@ -111,6 +120,10 @@ public final class TxOptions {
     return with(o -> o.decided = true);
   }
 
+  @Nullable Map<String, String> labelsOrNull() {
+    return labels.isEmpty() ? null : labels;
+  }
+
   /** Returns the value of {@code wait} in the request that finds the transaction committed. */
   @Nullable String waitFor() {
     return decided ? "decided" : null;
@@ -149,6 +162,7 @@ public final class TxOptions {
     copy.tries = tries;
     copy.labels = labels;
     copy.locks = locks;
+    copy.lockAtBegin = lockAtBegin;
     copy.own = own;
     copy.decided = decided;
     copy.isolation = isolation;

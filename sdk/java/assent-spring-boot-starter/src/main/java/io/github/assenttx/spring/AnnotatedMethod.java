@@ -107,6 +107,7 @@ record AnnotatedMethod(String bean, Method method, Annotation annotation, boolea
       boolean own = !(annotation instanceof AssentTransactional transactional) || transactional.own();
       require(!own || properties.own() != null, "needs the setting assent.own: the service name of the agent on this database"
           + (annotation instanceof AssentTransactional ? ". If the method only calls other services, set own = false instead" : ""));
+      require(own || !((AssentTransactional) annotation).lockAtBegin(), "has no own branch to lock at the begin: remove lockAtBegin");
       require(!beans.containsSingleton(bean) || AopUtils.isAopProxy(beans.getBean(bean)), "has no effect, because its bean has no proxy");
     } else {
       require(beans.getBeanNamesForType(Participant.class).length > 0,

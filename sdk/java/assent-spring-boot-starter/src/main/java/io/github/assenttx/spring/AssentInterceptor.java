@@ -97,6 +97,9 @@ final class AssentInterceptor implements MethodInterceptor {
     if (joins) {
       return assent.obtain().join(CurrentRequest::header, local.applyTo(options), local.around(tx -> body.proceed())).orElse(null);
     }
+    if (transactional != null && transactional.lockAtBegin()) {
+      options = options.lockAtBegin();
+    }
     options = options.retryIf(EntityArguments.unchanged(invocation.getArguments()));
     CacheChanges cache = new CacheChanges(method);
     if (own) {

@@ -28,6 +28,12 @@ public @interface AssentTransactional {
 
   String[] sharedLocks() default {};
 
+  /**
+   * Set to true to acquire these keys in the request that begins the transaction: see {@link io.github.assenttx.TxOptions#lockAtBegin}. It
+   * has no effect while the method joins its caller's transaction.
+   */
+  boolean lockAtBegin() default false;
+
   /** Labels such as {@code order=#{#order.id}}. */
   String[] labels() default {};
 

@@ -1,6 +1,9 @@
 package io.github.assenttx.integration;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
+import static java.util.stream.Collectors.groupingBy;
+import static java.util.stream.Collectors.mapping;
+import static java.util.stream.Collectors.toList;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
@@ -37,7 +40,7 @@ record ClientProgram(Database database, Effects effects) {
   void serve() throws IOException {
     OUT.println("{\"features\":[\"submit\",\"run\",\"get\",\"labels\",\"order\",\"big_integers\",\"own\",\"join\","
         + "\"join_steps\",\"bounded_pool\",\"idempotency_keys\",\"bounded_retries\",\"cancel\",\"stop_on_abort\","
-        + "\"codes\",\"positions\"]}");
+        + "\"codes\",\"positions\",\"named_branches\"]}");
     Map<Integer, Thread> running = new ConcurrentHashMap<>();
     BufferedReader in = new BufferedReader(new InputStreamReader(System.in, UTF_8));
     for (String line = in.readLine(); line != null; line = in.readLine()) {
@@ -101,6 +104,9 @@ record ClientProgram(Database database, Effects effects) {
 
   private static TxOptions options(JsonNode request) {
     TxOptions options = TxOptions.locking(locks(request.path("own"))).deadline(Duration.ofMillis(request.get("deadline_ms").asLong()));
+    if (request.at("/own/named").asBoolean()) {
+      options = options.lockAtBegin();
+    }
     if (request.path("submit").has("id")) {
       options = options.id(request.at("/submit/id").asText());
     }
@@ -149,7 +155,8 @@ record ClientProgram(Database database, Effects effects) {
     } else if (step.has("after_commit")) {
       tx.add(operation(step.get("after_commit")).afterCommit());
     } else if (step.has("lock")) {
-      step.get("lock").forEach(lock -> tx.lock(lock.get("service").asText(), lock(lock)));
+      tx.lock(each(step.get("lock"), Function.identity()).stream()
+          .collect(groupingBy(lock -> lock.get("service").asText(), mapping(ClientProgram::lock, toList()))));
     } else if (step.has("wait")) {
       tx.interruptOnAbort();
       new CountDownLatch(1).await();

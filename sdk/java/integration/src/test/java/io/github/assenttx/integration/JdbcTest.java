@@ -98,7 +98,7 @@ class JdbcTest {
 
   @Test
   void guideExampleCommitsBothBranches() throws Exception {
-    assent.run(TxOptions.locking(Lock.exclusive("notes")).label("order", "4711"), tx -> {
+    assent.run(TxOptions.locking(Lock.exclusive("notes")).lockAtBegin().label("order", "4711"), tx -> {
       try (PreparedStatement insert = tx.db().prepareStatement("INSERT INTO note VALUES ('paid')")) {
         insert.executeUpdate();
       }
