@@ -186,7 +186,8 @@ final class Attempt {
     } catch (SQLException e) {
       throw switch (String.valueOf(e.getSQLState())) {
         case "AS003" -> explainEnd(e);
-        case "AS004", "XAE08" -> new IllegalStateException(joined, e); // the latter is a duplicate XID
+        // An earlier join locks the outcome row on PostgreSQL (55P03), and has the XID on MySQL (XAE08).
+        case "AS004", "55P03", "XAE08" -> new IllegalStateException(joined, e);
         default -> own.cannotBegin(e);
       };
     }

@@ -24,6 +24,8 @@ final class LocalWork implements AutoCloseable {
   private final Connection connection;
   private final ConnectionHandle handle;
   private final StepCounter steps = new StepCounter(this::raiseStepCount);
+  private final PostgresBranch postgres;
+  /** Null unless this is an own branch on MySQL. */
   private @Nullable XaBranch xa;
   private boolean hasSnapshot;
   private boolean maybePrepared;
@@ -36,6 +38,7 @@ final class LocalWork implements AutoCloseable {
     this.isolation = isolation;
     this.release = release;
     this.connection = transaction.connection();
+    this.postgres = new PostgresBranch(connection);
     this.handle = new ConnectionHandle(connection, savepoint -> {}, savepoint -> {});
   }
 
@@ -71,7 +74,7 @@ final class LocalWork implements AutoCloseable {
   void enterOwn(Dialect dialect, Json ticket, Routines routines) throws SQLException {
     Database.Isolation level;
     if (dialect == Dialect.POSTGRESQL) {
-      level = Sql.isolation(Sql.callAndRead(connection, setLevel(isolation), "transaction_isolation", "enter_own", ticket).setting());
+      level = postgres.enter(ticket, setLevel(isolation));
     } else {
       level = Objects.requireNonNullElse(isolation, Database.Isolation.READ_COMMITTED); // MySqlCheck has compared it with the default
       xa = new XaBranch(connection, MultiQueries.areAllowed(source, connection));
@@ -92,7 +95,7 @@ final class LocalWork implements AutoCloseable {
 
   private void raiseStepCount() throws SQLException {
     if (xa == null) {
-      Sql.execute(connection, StepCounter.POSTGRES_COUNT);
+      postgres.countStep();
     } else {
       xa.countStep();
     }
@@ -117,6 +120,7 @@ final class LocalWork implements AutoCloseable {
     return results == null ? Sql.call(connection, "", "seal") : Sql.call(connection, "", "seal", results);
   }
 
+  /** Prepares the sealed work of a participant's handlers. */
   void prepare(String statement) throws SQLException {
     maybePrepared = true;
     try {
@@ -132,22 +136,29 @@ final class LocalWork implements AutoCloseable {
   void prepareOwn() throws SQLException {
     handle.revoke();
     handle.checkUntouched();
-    boolean hasSteps = steps.close();
+    int counted = steps.close();
     if (xa == null) {
-      Sql.Reply sealed = Sql.callAndRead(connection, "", StepCounter.POSTGRES_SETTING, "seal");
-      if (hasSteps) {
-        steps.check(sealed.setting());
-      }
-      prepare(sealed.value().get("prepare").string());
-      return;
+      prepareOnPostgres(counted);
+    } else {
+      xa.check(counted);
+      maybePrepared = true;
+      xa.prepare();
     }
-    if (hasSteps) {
-      steps.check(xa.stepCount());
-    }
-    xa.checkRejected();
-    maybePrepared = true;
-    xa.prepare();
     releaseIfUnneeded();
+  }
+
+  /** After a definite failure, such as a violated deferred constraint, hooks must learn of the rollback. */
+  private void prepareOnPostgres(int counted) throws SQLException {
+    maybePrepared = true;
+    try {
+      postgres.prepare(counted);
+    } catch (SQLException e) {
+      maybePrepared = PostgresBranch.mayHavePrepared(e);
+      if ("AS007".equals(e.getSQLState())) {
+        throw StepCounter.rolledBack();
+      }
+      throw e;
+    }
   }
 
   private void releaseIfUnneeded() {

@@ -40,7 +40,9 @@ record OwnDatabase(String service, Database database) {
     return switch (String.valueOf(e.getSQLState())) {
       case "42000" -> new AssentException(Sql.message(e) + ": check that the agent of " + service + " uses this database and that "
           + "this account has the privileges in docs/guides/own-branches.md#on-mysql", e);
-      case "3F000", "42883" -> new AssentException("the database lacks the schema assent_v1: check that the agent of " + service
+      case "42883" -> new AssentException("the functions in assent_v1 are missing or outdated: upgrade and restart the database's agent, "
+          + "or run the output of \"assent schema postgres\"", e);
+      case "3F000" -> new AssentException("the database lacks the schema assent_v1: check that the agent of " + service
           + " uses this database, and see `assent schema postgres`", e);
       default -> new AssentException("cannot begin the own branch of " + service + ": " + Sql.message(e), e);
     };

@@ -12,6 +12,7 @@ import java.util.List;
 import java.util.Locale;
 import java.util.function.Predicate;
 import java.util.regex.Pattern;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /** Calls the functions of the schema assent_v1, and reads the server's errors. */
@@ -24,34 +25,31 @@ final class Sql {
   private static final int MYSQL_NO_SUCH_SAVEPOINT = 1305;
   private static final Pattern TABLE = Pattern.compile("assent_(outcome|action|watermark|cluster)");
 
-  /** A function's reply, and the value of a setting, which is empty if the setting does not exist. */
-  record Reply(Json value, String setting) {}
-
   private Sql() {}
 
   /** Calls a function. {@code before} is empty or a statement with a semicolon, which shares the round trip. */
   static Json call(Connection connection, String before, String function, Json... arguments) throws SQLException {
-    return select(connection, before, "''", function, arguments).value;
-  }
-
-  /** Like {@link #call}, and also reads a setting as it was before the call. */
-  static Reply callAndRead(Connection connection, String before, String setting, String function, Json... arguments) throws SQLException {
-    return select(connection, before, "coalesce(current_setting('" + setting + "', true), '')", function, arguments);
-  }
-
-  private static Reply select(Connection connection, String before, String text, String function, Json... arguments) throws SQLException {
     String parameters = String.join(", ", Collections.nCopies(arguments.length, "?"));
-    String query = "SELECT " + text + ", assent_v1." + function + "(" + parameters + ")";
-    try (PreparedStatement statement = connection.prepareStatement(before + query)) {
-      for (int i = 0; i < arguments.length; i++) {
-        statement.setString(i + 1, arguments[i].toString());
+    String query = before + "SELECT assent_v1." + function + "(" + parameters + ")";
+    return Json.parse(firstRow(connection, query, Stream.of(arguments).map(Json::toString).toList()).get(0));
+  }
+
+  /** Returns the first row of a query on PostgreSQL. One statement without rows may precede the query. */
+  static List<String> firstRow(Connection connection, String sql, List<?> parameters) throws SQLException {
+    try (PreparedStatement statement = connection.prepareStatement(sql)) {
+      for (int i = 0; i < parameters.size(); i++) {
+        statement.setObject(i + 1, parameters.get(i));
       }
       if (!statement.execute()) {
         statement.getMoreResults();
       }
       try (ResultSet row = statement.getResultSet()) {
         row.next();
-        return new Reply(Json.parse(row.getString(2)), row.getString(1));
+        List<String> values = new ArrayList<>();
+        for (int column = 1; column <= row.getMetaData().getColumnCount(); column++) {
+          values.add(row.getString(column));
+        }
+        return values;
       }
     } catch (SQLException e) {
       if ("25006".equals(e.getSQLState())) { // the connection leads to a standby, so the pool must not keep it

@@ -8,9 +8,6 @@ import java.sql.SQLException;
  */
 final class StepCounter {
   static final String GUIDE = " (see docs/guides/own-branches.md#savepoints)";
-  static final String POSTGRES_SETTING = "assent.steps";
-  static final String POSTGRES_COUNT =
-      "SELECT set_config('assent.steps', (coalesce(nullif(current_setting('assent.steps', true), ''), '0')::int + 1)::text, true)";
 
   private final Increment increment;
   private int counted;
@@ -34,16 +31,14 @@ final class StepCounter {
     counted++;
   }
 
-  /** Ends the counting, and returns whether there is a count to {@link #check}. */
-  synchronized boolean close() {
+  /** Ends the counting, and returns the count that the database must still have. */
+  synchronized int close() {
     closed = true;
-    return counted > 0;
+    return counted;
   }
 
-  synchronized void check(String inDatabase) {
-    if (!inDatabase.equals(String.valueOf(counted))) {
-      throw new AssentException("STEP_ROLLED_BACK: a rollback to a savepoint has undone the work around a step, which cannot be taken "
-          + "back, so the transaction cannot commit: take the step after that work has succeeded" + GUIDE, null);
-    }
+  static AssentException rolledBack() {
+    return new AssentException("STEP_ROLLED_BACK: a rollback to a savepoint has undone the work around a step, which cannot be taken "
+        + "back, so the transaction cannot commit: take the step after that work has succeeded" + GUIDE, null);
   }
 }

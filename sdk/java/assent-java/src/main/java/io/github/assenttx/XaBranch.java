@@ -55,12 +55,12 @@ final class XaBranch {
     }
   }
 
-  String stepCount() throws SQLException {
-    return String.valueOf(Sql.firstValue(connection, "SELECT reason FROM assent_outcome WHERE txn = " + id + " AND branch = " + number));
-  }
-
-  /** Fails if the work may have gone on without a write that a plain transaction would have made. */
-  void checkRejected() throws SQLException {
+  /** Fails if a step is rolled back, or if the work may have gone on without a write that a plain transaction would have made. */
+  void check(int steps) throws SQLException {
+    String query = "SELECT reason FROM assent_outcome WHERE txn = " + id + " AND branch = " + number;
+    if (steps > 0 && !String.valueOf(steps).equals(Sql.firstValue(connection, query))) {
+      throw StepCounter.rolledBack();
+    }
     if (rejectedBefore != null) {
       Routines.checkRejected(connection, rejectedBefore);
     }

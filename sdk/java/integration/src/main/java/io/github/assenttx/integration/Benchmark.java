@@ -147,14 +147,20 @@ public final class Benchmark {
     String step = "{\"step\":%d,\"operations\":[{%s,\"locks\":[{\"key\":\"account/" + account + "\"}]}]}";
     JsonNode ticket = post(tx + "/operations", step.formatted(1, "\"service\":\"shop-db\",\"when\":\"own\"")).at("/results/0");
     try (Connection db = pool.getConnection(); Statement statement = db.createStatement();
-        PreparedStatement seal = db.prepareStatement("SELECT assent_v1.seal()")) {
+        PreparedStatement enter = db.prepareStatement("SELECT assent_v1.begin_own(?, ?, ?, ?, ?, ?, ?, ?)")) {
       db.setAutoCommit(false);
-      Postgres.update(db, "SELECT assent_v1.enter_own(?)", ticket.toString());
+      int index = 1;
+      for (String member : List.of("service", "cluster", "identity", "token", "transaction")) {
+        enter.setString(index++, ticket.path(member).asText());
+      }
+      for (String member : List.of("branch", "shards", "timeout_ms")) {
+        enter.setLong(index++, ticket.path(member).asLong());
+      }
+      ResultSet entered = enter.executeQuery();
+      entered.next();
       Postgres.update(db, UPDATE, account);
       post(tx + "/operations", step.formatted(2, "\"service\":\"bank\",\"payload\":{\"account\":" + (CLIENTS + account) + "}"));
-      ResultSet sealed = seal.executeQuery();
-      sealed.next();
-      statement.execute(MAPPER.readTree(sealed.getString(1)).get("prepare").asText());
+      statement.execute(entered.getString(1));
     }
     JsonNode outcome = post(tx + "/commit", "{\"wait\":\"completed\"}");
     if (!outcome.get("state").asText().equals("committed")) {
