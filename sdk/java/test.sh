@@ -53,7 +53,7 @@ check() {
 }
 
 conform_own() { # PROGRAM [FRAMEWORK]
-  "$ASSENT_BIN" conformance client --dsn "$ASSENT_TEST_DSN" --timeout 60s --run '^(own|join|pool):' -- \
+  "$ASSENT_BIN" conformance client --dsn "$ASSENT_TEST_DSN" --timeout 60s --run '^(own|join|pool|named):' -- \
     java "${quick[@]}" -cp "$(classpath)" "$programs.$1" client "${@:2}"
 }
 

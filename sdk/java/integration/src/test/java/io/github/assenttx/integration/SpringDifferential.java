@@ -95,7 +95,7 @@ class SpringDifferential extends Differential {
       return work.call();
     }
 
-    @AssentTransactional
+    @AssentTransactional(lockAtBegin = true)
     @Transactional
     public Object own(Callable<Object> work) throws Exception {
       return work.call();
