@@ -216,6 +216,11 @@ func (f *fake) Begin(_ context.Context, b wire.BeginRequest) (wire.Transaction, 
 	if b.RetryOf != "" {
 		t.Age = someTime.Add(-time.Minute)
 	}
+	if b.Step != nil {
+		for _, op := range b.Step.Operations {
+			t.Tickets = append(t.Tickets, []byte(`{"service":"`+op.Service+`"}`))
+		}
+	}
 	return t, nil
 }
 

@@ -123,6 +123,27 @@ func normal(key string, v any) any {
 	return v
 }
 
+func TestBeginCarriesOwnBranchesInBothProtocols(t *testing.T) {
+	f := &fake{ready: true}
+	s := newServer(t, f, Limits{})
+	tx, err := assentv1.NewTransactionServiceClient(dial(t, s)).BeginTransaction(testContext(t), &assentv1.BeginTransactionRequest{
+		Operations: []*assentv1.StepOperation{
+			{Service: "a", When: assentv1.When_WHEN_OWN, Locks: []*assentv1.Lock{{Key: "k"}}}, {Service: "b", When: assentv1.When_WHEN_OWN},
+		},
+	})
+	if want := [][]byte{[]byte(`{"service":"a"}`), []byte(`{"service":"b"}`)}; err != nil || !reflect.DeepEqual(tx.GetTickets(), want) {
+		t.Fatalf("gRPC returned %v, %v, want two tickets", tx, err)
+	}
+	body := send(t, s, "POST", "/v1/transactions:begin",
+		operations(`{"service":"a","when":"own","locks":[{"key":"k"}]},{"service":"b","when":"own"}`)).Body.String()
+	if !strings.Contains(body, `"tickets":[{"service":"a"},{"service":"b"}]`) {
+		t.Fatalf("REST returned %s, want two tickets", body)
+	}
+	if step := f.begins[0].Step; step.Number != 1 || !step.Operations[1].Own || !reflect.DeepEqual(step, f.begins[1].Step) {
+		t.Errorf("the step is %+v from gRPC, and %+v from REST", step, f.begins[1].Step)
+	}
+}
+
 func TestRESTAndGRPCResponsesMatch(t *testing.T) {
 	s := newServer(t, &fake{ready: true}, Limits{})
 	ctx := testContext(t)
