@@ -215,7 +215,7 @@ func eachOperation(change func(*operation)) func(context.Context, *sql.DB, *requ
 var faults = []fault{
 	{
 		name:  "never retries",
-		fails: `is abandoned|are skipped|temporary errors|brief overload|a lost \w+ (request|response) is retried|STEP_PENDING|undecided state|clock is corrected|get and rollback|(own|named): a lost`,
+		fails: `is abandoned|are skipped|temporary errors|brief overload|a lost \w+ (request|response) is retried|STEP_PENDING|undecided state|clock is corrected|get and rollback|own: a lost|named: a lost`,
 		exchange: func(x *exchange) {
 			ctx, cancel := context.WithTimeout(x.req.Context(), time.Second)
 			defer cancel()
@@ -323,7 +323,7 @@ var faults = []fault{
 	{name: "reports every call with a key as replayed", fails: `key in use|its own duplicate|is not a replay`, response: func(r *response) { r.Outcome = "replayed" }},
 	{name: "drops labels", fails: `labels`, request: func(_ context.Context, _ *sql.DB, r *request) { r.Labels = nil }},
 	{name: "replaces the caller's id", fails: `the caller's (expired )?id`, request: func(_ context.Context, _ *sql.DB, r *request) { r.Submit.ID = "" }},
-	{name: "tries once", fails: `wounded`, request: func(_ context.Context, _ *sql.DB, r *request) { r.Tries = 1 }},
+	{name: "tries once", fails: `run: a wounded|named: a begin that is wounded`, request: func(_ context.Context, _ *sql.DB, r *request) { r.Tries = 1 }},
 	{name: "ignores the limit on attempts", fails: `tries is limited`, request: func(_ context.Context, _ *sql.DB, r *request) { r.Tries = 0 }},
 	{name: "ends at a rejected step", fails: `after a rejected step`, request: func(_ context.Context, _ *sql.DB, r *request) { r.Run[0].Catch = false }},
 	{
