@@ -79,7 +79,7 @@ type namedBranches struct {
 // reserveBranches waits for the first named branch's slot, for as long as the transaction could take.
 func reserveBranches(ctx context.Context, o *options) (*namedBranches, error) {
 	if o.branches == nil {
-		return nil, nil //nolint:nilnil // nil is a valid namedBranches
+		return nil, nil
 	}
 	list := *o.branches
 	if slices.ContainsFunc(list, func(b namedBranch) bool { return b.database.Service == "" || b.database.DB == nil }) {
