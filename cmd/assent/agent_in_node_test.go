@@ -97,9 +97,12 @@ func TestAgentInNodeIsRetried(t *testing.T) {
 			t.Fatalf("the log does not have %q %d times:\n%s", text, n, logged)
 		}
 	}
-	reportedDown := func() bool {
+	awaitReport := func(what string, down bool) {
 		t.Helper()
-		return strings.Contains(testkit.Get(t, "http://"+address+"/metrics"), `assent_node_agent_down_seconds{service="fruit"}`)
+		testkit.Await(t, what, func() bool {
+			_, reported := testkit.LookupMetric(testkit.Get(t, "http://"+address+"/metrics"), "assent_finding", `kind="agent_down"`, `service="fruit"`)
+			return reported == down
+		})
 	}
 	statusOf := func(path string) int {
 		t.Helper()
@@ -114,14 +117,10 @@ func TestAgentInNodeIsRetried(t *testing.T) {
 	}
 
 	awaitLog("does not exist", 1)
-	if !reportedDown() {
-		t.Error("an agent that cannot open its database is not reported")
-	}
+	awaitReport("an agent that cannot open its database is reported", true)
 	fault.Store("registration") // this attempt registers its metrics before it fails
 	awaitLog("agent failed", 2)
-	if !reportedDown() {
-		t.Error("an agent that cannot register is not reported")
-	}
+	awaitReport("an agent that cannot register is reported", true)
 	fault.Store("cluster")
 	awaitLog("belongs to coordinator", 1)
 	var status string
@@ -140,9 +139,7 @@ func TestAgentInNodeIsRetried(t *testing.T) {
 	expectGate("once the agent has started", http.StatusOK)
 	fault.Store("operation")
 	expectGate("after a later migration", http.StatusOK)
-	if reportedDown() {
-		t.Error("a running agent is reported as down")
-	}
+	awaitReport("a running agent is no longer reported", false)
 	if code, out, errText := assent(t, "", "txn", "submit", "--op", `fruit={"count":"all","by":1}`); code != exitOK {
 		t.Errorf("exit code %d\n%s%s", code, out, errText)
 	}

@@ -262,9 +262,7 @@ func testAgentStartsDuringMigration(t *testing.T, d *realDatabase) {
 	})
 	await("the rollback to unblock the ALTER", altered.Load)
 	await("the finding", func() bool { return strings.Contains(get("/v1/findings"), "line 3: operation report") })
-	if metric := `assent_service_disabled_operations{service="bank"} 1`; !strings.Contains(get("/metrics"), metric) {
-		t.Errorf("the metrics lack %s", metric)
-	}
+	await("its metric", func() bool { return strings.Contains(get("/metrics"), `assent_finding{kind="operation_disabled"`) })
 	submit("add", exitOK, "committed")
 	submit("report", exitRefused, "report is disabled")
 

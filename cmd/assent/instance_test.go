@@ -6,7 +6,6 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -73,14 +72,11 @@ func TestFailingInstanceIsReported(t *testing.T) {
 	o := operator{t, url}
 	o.says("service put mail --instance up --action send="+mail.URL, exitOK)
 	o.says("service put mail --instance down --action send=http://127.0.0.1:1/", exitOK)
-	failing := regexp.MustCompile(`(?m)^assent_service_failing_instance_seconds\{service="mail"\} .*[1-9]`)
-	metrics := awaitBody(t, url+"/metrics", func(body string) bool {
+	testkit.Await(t, "the instance fails", func() bool {
 		o.submits(`--op mail/send=1`, exitOK)
-		return failing.MatchString(body)
+		_, out, _ := assent(t, "", "service", "get", "mail", "--url", url)
+		return strings.Contains(out, "FAILING since")
 	})
-	if !strings.Contains(metrics, `assent_service_operations_pending{service="mail"} 0`) {
-		t.Error("there is no metric for pending operations")
-	}
 	o.says("service get mail", exitOK, "FAILING since", "no failure")
 }
 

@@ -1,289 +1,26 @@
-# Prometheus rules for Assent: one alert for each kind of finding, with the thresholds of internal/node/findings.
-# docs/reference/runbook.md explains each. After a change, run: promtool test rules alerts_test.yaml
+# Prometheus rules for Assent. docs/reference/runbook.md explains each alert.
 #
-# The labels job and cluster distinguish clusters; either is enough. Metrics that every replica reports are
-# aggregated with max, and those that only leaders report with sum.
+# The first rules are written by hand. They read measurements, so they work even when no node can diagnose the cluster.
+# The others repeat the findings of assent status. The labels job and cluster distinguish clusters; either is enough.
 groups:
   - name: assent
     rules:
-      # Fires only while the service is in use: an idle one may have recovered long ago.
-      - alert: AssentServiceSilent
+      # Each finding once, however many nodes report it. A node that cannot read the whole cluster repeats its last
+      # findings, so it counts only while no other node can.
+      - record: assent:finding
         expr: |
-          max by (job, cluster, service) (
-            assent_service_failing_seconds{cause="silent"} >= 30
-            and on (job, cluster, instance, service)
-            (assent_service_waiting_branches > 0 or rate(assent_call_retries_total[2m]) > 0)
+          max by (job, cluster, kind, severity, service, node) (
+            assent_finding unless on (job, cluster, instance)
+            (assent_findings_complete == 0 and on (job, cluster) assent_findings_complete == 1)
           )
-        for: 30s
-        labels: {severity: critical, finding: service_silent}
-        annotations:
-          summary: "Calls to {{ $labels.service }} have been failing for {{ $value | humanizeDuration }}"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentservicesilent
 
-      - alert: AssentServiceRefusing
-        expr: |
-          max by (job, cluster, service) (
-            assent_service_failing_seconds{cause="refusing"} >= 30
-            and on (job, cluster, instance, service)
-            (assent_service_waiting_branches > 0 or rate(assent_call_retries_total[2m]) > 0)
-          )
-        for: 30s
-        labels: {severity: critical, finding: service_refusing}
+      - alert: AssentFindingsIncomplete
+        expr: assent_shards unless assent_findings_complete
+        for: 30m
+        labels: {severity: warning, finding: incomplete, cause: old_release}
         annotations:
-          summary: "{{ $labels.service }} has rejected Assent's calls for {{ $value | humanizeDuration }}"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentservicerefusing
-
-      # Each node counts the prepares of the shards that it leads.
-      - alert: AssentPreparesFailing
-        expr: max by (job, cluster, service) (assent_service_prepares_failing) > 0
-        for: 1m
-        labels: {severity: warning, finding: prepares_failing}
-        annotations:
-          summary: "{{ $labels.service }} accepts no new work"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentpreparesfailing
-
-      - alert: AssentCallsConflicting
-        expr: max by (job, cluster, service) (assent_service_calls_conflicting) > 0
-        for: 2m
-        labels: {severity: warning, finding: calls_conflicting}
-        annotations:
-          summary: "Most transactions at {{ $labels.service }} end in conflicts"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcallsconflicting
-
-      - alert: AssentRateLimited
-        expr: max by (job, cluster, service) (assent_service_rate_limited_ratio) >= 0.1
-        for: 5m
-        labels: {severity: warning, finding: rate_limited}
-        annotations:
-          summary: "{{ $labels.service }} responds to {{ $value | humanizePercentage }} of its calls with 429"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentratelimited
-
-      - alert: AssentValidationsSkipped
-        expr: max by (job, cluster, service) (assent_service_unsent_validations) > 0
-        for: 5m
-        labels: {severity: warning, finding: validations_skipped}
-        annotations:
-          summary: "Messages to {{ $labels.service }} are accepted without their validation"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentvalidationsskipped
-
-      - alert: AssentOutcomeNotDelivered
-        expr: max by (job, cluster, service) (assent_service_in_doubt_age_seconds) >= 60
-        for: 1m
-        labels: {severity: critical, finding: not_delivered}
-        annotations:
-          summary: "{{ $labels.service }} has not acknowledged a decision for {{ $value | humanizeDuration }}"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoutcomenotdelivered
-
-      - alert: AssentHazardOpen
-        expr: max by (job, cluster) (assent_hazards_settled_as_decided) > 0
-        labels: {severity: warning, finding: hazard}
-        annotations:
-          summary: "A manually settled transaction is not resolved yet"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assenthazardopen
-
-      # Restored transactions have their own alert.
-      - alert: AssentHazardOpen
-        expr: max by (job, cluster) (assent_hazards_open - assent_hazards_settled_as_decided - assent_hazards_restored) > 0
-        labels: {severity: critical, finding: hazard}
-        annotations:
-          summary: "A transaction has a hazard that an operator must resolve"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assenthazardopen
-
-      - alert: AssentUndoStuck
-        expr: sum by (job, cluster, service) (assent_service_stuck_undos) > 0
-        labels: {severity: critical, finding: undo_stuck}
-        annotations:
-          summary: "{{ $labels.service }} keeps failing to undo {{ $value }} of its actions"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentundostuck
-
-      - alert: AssentMessageFailing
-        expr: max by (job, cluster, service) (assent_service_failing_message_seconds) >= 15
-        for: 5m
-        labels: {severity: warning, finding: message_failing}
-        annotations:
-          summary: "A message to {{ $labels.service }} has been failing for {{ $value | humanizeDuration }}"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentmessagefailing
-
-      - alert: AssentOutboxFilling
-        expr: max by (job, cluster, service) (assent_service_outbox_used_ratio) >= 0.5
-        labels: {severity: warning, finding: outbox_filling}
-        annotations:
-          summary: "The outbox of {{ $labels.service }} is {{ $value | humanizePercentage }} full"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoutboxfilling
-
-      - alert: AssentOrderKeyLagging
-        expr: max by (job, cluster, service) (assent_service_order_lag_seconds) >= 30
-        for: 5m
-        labels: {severity: warning, finding: order_key_lagging}
-        annotations:
-          summary: "An order key of {{ $labels.service }} is {{ $value | humanizeDuration }} behind"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentorderkeylagging
-
-      - alert: AssentBrokerUnconfirmed
-        expr: max by (job, cluster, service) (assent_service_broker_unconfirmed) > 0
-        for: 15m
-        labels: {severity: warning, finding: broker_unconfirmed}
-        annotations:
-          summary: "Messages to {{ $labels.service }} may go to another broker"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentbrokerunconfirmed
-
-      - alert: AssentCheckFailing
-        expr: max by (job, cluster, service) (assent_service_failing_check_seconds) >= 15
-        for: 5m
-        labels: {severity: warning, finding: check_failing}
-        annotations:
-          summary: "A check at {{ $labels.service }} keeps failing"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcheckfailing
-
-      - alert: AssentCleanupHeld
-        expr: sum by (job, cluster, service) (assent_service_cleanup_held_records) >= 500000
-        for: 15m
-        labels: {severity: warning, finding: cleanup_held}
-        annotations:
-          summary: "An old transaction or a pause keeps {{ $labels.service }} from deleting its records"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcleanupheld
-
-      - alert: AssentCheckStarved
-        expr: max by (job, cluster, service) (assent_service_checks_starved) > 0
-        labels: {severity: warning, finding: check_starved}
-        annotations:
-          summary: "The checks of {{ $labels.service }} wait for a connection from a pooler"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcheckstarved
-
-      - alert: AssentLocalCommitsOff
-        expr: max by (job, cluster, service) (assent_local_commits_off_instances) > 0
-        for: 1m
-        labels: {severity: warning, finding: local_commits_off}
-        annotations:
-          summary: "An agent of {{ $labels.service }} cannot check local commits"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentlocalcommitsoff
-
-      - alert: AssentAgentDown
-        expr: max by (job, cluster, service) (assent_node_agent_down_seconds) >= 15
-        for: 1m
-        labels: {severity: warning, finding: agent_down}
-        annotations:
-          summary: "An agent of {{ $labels.service }} inside a node cannot start"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentagentdown
-
-      - alert: AssentOrphanedBranch
-        expr: max by (job, cluster, service) (assent_service_orphans) > 0
-        for: 1m
-        labels: {severity: critical, finding: orphan}
-        annotations:
-          summary: "{{ $labels.service }} holds prepared branches that Assent cannot finish"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentorphanedbranch
-
-      - alert: AssentSweepFailing
-        expr: max by (job, cluster, service) (assent_service_sweep_failing_seconds) >= 60
-        for: 15m
-        labels: {severity: warning, finding: sweep_failing}
-        annotations:
-          summary: "The prepared branches of {{ $labels.service }} cannot be listed"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentsweepfailing
-
-      - alert: AssentCleanupFailing
-        # A broker's agent reports to the nodes only once all of them are upgraded.
-        expr: >-
-          max by (job, cluster, service) (assent_service_cleanup_failing_seconds
-          or (assent_agent_cleanup_failing_seconds and assent_agent_published_messages_total)) >= 600
-        for: 15m
-        labels: {severity: warning, finding: cleanup_failing}
-        annotations:
-          summary: "{{ $labels.service }} cannot delete old records"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcleanupfailing
-
-      - alert: AssentCommitsLost
-        expr: max by (job, cluster, service) (assent_service_lost_commits) > 0
-        labels: {severity: critical, finding: commits_lost}
-        annotations:
-          summary: "The database of {{ $labels.service }} has lost commits"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcommitslost
-
-      - alert: AssentServiceSplit
-        expr: max by (job, cluster, service) (assent_service_split_servers) > 0
-        labels: {severity: critical, finding: service_split}
-        annotations:
-          summary: "The instances of {{ $labels.service }} write to different database servers"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentservicesplit
-
-      - alert: AssentOperationDisabled
-        expr: max by (job, cluster, service) (assent_service_disabled_operations) > 0
-        for: 1m
-        labels: {severity: warning, finding: operation_disabled}
-        annotations:
-          summary: "{{ $labels.service }} has disabled an operation"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoperationdisabled
-
-      - alert: AssentOperationUnsafe
-        expr: max by (job, cluster, service) (assent_service_unsafe_operations) > 0
-        for: 1m
-        labels: {severity: warning, finding: operation_unsafe}
-        annotations:
-          summary: "{{ $labels.service }} has an operation that can lose data"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoperationunsafe
-
-      - alert: AssentOperationExposed
-        expr: max by (job, cluster, service) (assent_service_exposed_operations) > 0
-        for: 1m
-        labels: {severity: info, finding: operation_exposed}
-        annotations:
-          summary: "{{ $labels.service }} has an operation that its database does not fully protect"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoperationexposed
-
-      - alert: AssentRowDisturbed
-        expr: max by (job, cluster, service) (assent_service_disturbed_transactions) > 0
-        for: 1m
-        labels: {severity: warning, finding: row_disturbed}
-        annotations:
-          summary: "Another writer has changed an undecided row at {{ $labels.service }}"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentrowdisturbed
-
-      - alert: AssentHoldOverdue
-        expr: max by (job, cluster, service) (assent_service_overdue_hold_columns) > 0
-        for: 1m
-        labels: {severity: warning, finding: hold_overdue}
-        annotations:
-          summary: "{{ $labels.service }} has expired holds that have not been returned"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentholdoverdue
-
-      - alert: AssentHoldRowMissing
-        expr: max by (job, cluster, service) (assent_service_rowless_hold_columns) > 0
-        for: 1m
-        labels: {severity: info, finding: hold_row_missing}
-        annotations:
-          summary: "{{ $labels.service }} has expired holds whose rows are missing"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentholdrowmissing
-
-      - alert: AssentInstanceFailing
-        expr: max by (job, cluster, service) (assent_service_failing_instance_seconds) >= 180
-        for: 5m
-        labels: {severity: warning, finding: instance_failing}
-        annotations:
-          summary: "An instance of {{ $labels.service }} keeps failing"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentinstancefailing
-
-      - alert: AssentOperationsPending
-        expr: max by (job, cluster, service) (assent_service_operations_pending) > 0
-        for: 15m
-        labels: {severity: warning, finding: operations_pending}
-        annotations:
-          summary: "The new operations of {{ $labels.service }} have not taken full effect"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoperationspending
-
-      - alert: AssentClusterHeld
-        expr: max by (job, cluster) (assent_shards_held) > 0
-        labels: {severity: critical, finding: cluster_held}
-        annotations:
-          summary: "The restored cluster is paused and accepts no transactions"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentclusterheld
-
-      - alert: AssentRestoredUnresolved
-        expr: max by (job, cluster) (assent_hazards_restored) > 0
-        labels: {severity: critical, finding: restored}
-        annotations:
-          summary: "The old cluster may have ended restored transactions differently"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentrestoredunresolved
+          summary: "{{ $labels.instance }} runs a release that is too old for these rules"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentfindingsincomplete
 
       # Neither condition is enough by itself: a node may be cut off from the leader, or the leader from Prometheus.
       - alert: AssentShardWithoutLeader
@@ -296,11 +33,16 @@ groups:
           summary: "A shard has no leader, so its transactions are blocked"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentshardwithoutleader
 
-      # The nodes' reports about each other count only while Prometheus reaches them all.
+      # The nodes' reports about each other count only while Prometheus reaches them all. A node that is still joining
+      # is only a notice.
       - alert: AssentNodeDown
         expr: |
           up{job=~"assent.*"} == 0
-          or on (job, cluster) max by (job, cluster) (assent_members{state="down"}) > 0
+          or on (job, cluster) (
+            max by (job, cluster) (assent_members{state="down"}) > 0
+            unless max by (job, cluster) (assent_members{state="down"})
+              <= count by (job, cluster) (assent:finding{kind="node_down", severity="notice"})
+          )
         for: 3m
         labels: {severity: warning, finding: node_down}
         annotations:
@@ -317,69 +59,6 @@ groups:
         annotations:
           summary: "No node is responding"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentnodedown
-
-      - alert: AssentNodeImpaired
-        expr: assent_node_impaired > 0
-        for: 1m
-        labels: {severity: warning, finding: node_impaired}
-        annotations:
-          summary: "{{ $labels.instance }} is cut off from services or from other nodes"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentnodeimpaired
-
-      - alert: AssentNodeCannotCall
-        expr: max by (job, cluster, node) (assent_member_cannot_call) > 0
-        for: 1m
-        labels: {severity: warning, finding: node_cannot_call}
-        annotations:
-          summary: "Node {{ $labels.node }} could not call some services as a leader"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentnodecannotcall
-
-      - alert: AssentZoneHoldsQuorum
-        # A cluster that is entirely in one zone is probably meant to be.
-        expr: max by (job, cluster) (assent_shards_needing_one_zone and assent_zones > 1) > 0
-        for: 15m
-        labels: {severity: warning, finding: zone_holds_quorum}
-        annotations:
-          summary: "The loss of one zone would stop {{ $value }} of the shards"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentzoneholdsquorum
-
-      - alert: AssentZoneSettings
-        expr: max by (job, cluster) (assent_zone_settings_wrong) > 0
-        for: 30m
-        labels: {severity: warning, finding: zone_settings}
-        annotations:
-          summary: "The nodes' --zone or --leader-zones do not match"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentzonesettings
-
-      - alert: AssentReplicaDiverged
-        expr: max by (job, cluster, node) (assent_member_diverged) > 0
-        labels: {severity: critical, finding: node_diverged}
-        annotations:
-          summary: "The state of node {{ $labels.node }} has diverged"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentreplicadiverged
-
-      - alert: AssentReplicasDisagree
-        expr: max by (job, cluster) (assent_shards_disputed) > 0
-        labels: {severity: critical, finding: replicas_disagree}
-        annotations:
-          summary: "The voters of a shard have different states, and no majority agrees"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentreplicasdisagree
-
-      - alert: AssentVotersMissing
-        expr: max by (job, cluster) (assent_shards_missing_voters) > 0
-        for: 30m
-        labels: {severity: warning, finding: voters_missing}
-        annotations:
-          summary: "Voters are missing in {{ $value }} of the shards"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentvotersmissing
-
-      - alert: AssentVoterLagging
-        expr: max by (job, cluster, node) (assent_voter_lag_seconds) > 0
-        for: 5m
-        labels: {severity: warning, finding: voter_lagging}
-        annotations:
-          summary: "Node {{ $labels.node }} is far behind its leader"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentvoterlagging
 
       # With few writes, the p99 is a single outlier, so 100 ms applies only to busy nodes, and 1 s to all. A slower
       # disk completes fewer writes, so each 100 ms of writing counts as one more.
@@ -470,12 +149,15 @@ groups:
             {{- else }}The {{ $labels.flag }} file on {{ $labels.instance }} is unusable{{ end }}
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentfileunusable
 
+      # The finding covers the agents that Prometheus does not scrape.
       - alert: AssentFileUnusable
-        expr: assent_agent_operations_file_valid == 0
+        expr: |
+          assent_agent_operations_file_valid == 0
+          or on (cluster, service) max by (job, cluster, service) (assent:finding{kind="file_unusable", service!=""})
         for: 1m
         labels: {severity: warning, finding: file_unusable, flag: --operations}
         annotations:
-          summary: "The agent of {{ $labels.service }} on {{ $labels.instance }} cannot load its operations file"
+          summary: "The agent of {{ $labels.service }}{{ with $labels.instance }} on {{ . }}{{ end }} cannot load its operations file"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentfileunusable
 
       - alert: AssentFileUnusable
@@ -511,64 +193,6 @@ groups:
           summary: "No backup has been recorded"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentbackupold
 
-      - alert: AssentHistoryFailed
-        expr: assent_history_failed == 1
-        for: 1m
-        labels: {severity: warning, finding: history_failed}
-        annotations:
-          summary: "{{ $labels.instance }} cannot write its history, or found it damaged"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assenthistoryfailed
-
-      - alert: AssentHistoryGap
-        expr: assent_history_missing_records > 0
-        for: 15m
-        labels: {severity: info, finding: history_gap}
-        annotations:
-          summary: "The history of {{ $labels.instance }} lacks {{ $value }} transactions"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assenthistorygap
-
-      - alert: AssentHistoryShort
-        expr: |
-          time() - (assent_history_oldest_timestamp_seconds > 0) < 86400
-          and time() - (assent_history_trimmed_timestamp_seconds > 0) < 86400
-        for: 15m
-        labels: {severity: info, finding: history_short}
-        annotations:
-          summary: "The history of {{ $labels.instance }} goes back less than a day"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assenthistoryshort
-
-      - alert: AssentIdempotencyLost
-        expr: assent_idempotency_lost == 1
-        for: 2m
-        labels: {severity: critical, finding: idempotency_lost}
-        annotations:
-          summary: "{{ $labels.instance }} rejects unknown idempotency keys, because keys were lost"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentidempotencylost
-
-      - alert: AssentIdempotencyFull
-        expr: assent_idempotency_full == 1
-        for: 2m
-        labels: {severity: critical, finding: idempotency_full}
-        annotations:
-          summary: "{{ $labels.instance }} has no room for its idempotency keys"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentidempotencyfull
-
-      - alert: AssentIdempotencyCapacity
-        expr: assent_idempotency_keys{kind="expected"} / ignoring (kind) assent_idempotency_keys{kind="capacity"} > 0.5
-        for: 15m
-        labels: {severity: warning, finding: idempotency_capacity}
-        annotations:
-          summary: "{{ $labels.instance }} gets more idempotency keys than half of its capacity"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentidempotencycapacity
-
-      - alert: AssentIdempotencySlow
-        expr: assent_idempotency_filter_bytes{kind="used"} / ignoring (kind) assent_idempotency_filter_bytes{kind="needed"} < 0.75
-        for: 15m
-        labels: {severity: warning, finding: idempotency_slow}
-        annotations:
-          summary: "{{ $labels.instance }} has too little memory for its idempotency keys"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentidempotencyslow
-
       - alert: AssentOverloaded
         expr: sum by (job, cluster, reason) (rate(assent_overload_refusals_total[2m])) > 0
         for: 5m
@@ -577,39 +201,6 @@ groups:
           summary: "Requests are being rejected with {{ $labels.reason }}"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoverloaded
 
-      # A stall often ends after 30 s, when the agents roll back their idle branches.
-      - alert: AssentPoolsOversized
-        expr: max by (job, cluster, service) (assent_pools_excess_connections) > 0
-        for: 10m
-        labels: {severity: info, finding: pools_oversized}
-        annotations:
-          summary: "The agents at the database server of {{ $labels.service }} may open more connections than it accepts"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentpoolsoversized
-
-      - alert: AssentBranchLimit
-        expr: max by (job, cluster, service) (assent_service_branch_limit_stalled) > 0
-        for: 15s
-        labels: {severity: warning, finding: branch_limit}
-        annotations:
-          summary: "{{ $labels.service }} is at its limit of open branches, and transactions stall"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentbranchlimit
-
-      - alert: AssentKeyQueueLong
-        expr: max by (job, cluster) (assent_lock_longest_queue) >= 100
-        for: 5m
-        labels: {severity: warning, finding: key_queue}
-        annotations:
-          summary: "{{ $value }} transactions are waiting for one key"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentkeyqueuelong
-
-      - alert: AssentServiceDeclaresNoKeys
-        expr: sum by (job, cluster, service) (rate(assent_undeclared_key_operations_total[2m])) > 0
-        for: 15m
-        labels: {severity: info, finding: no_keys}
-        annotations:
-          summary: "{{ $labels.service }} is used without keys, so its transactions run one at a time"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentservicedeclaresnokeys
-
       - alert: AssentUnprotected
         expr: assent_unprotected > 0
         for: 15m
@@ -617,3 +208,664 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} can be reached without TLS or authentication"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentunprotected
+
+      # The rules below are generated from internal/node/findings/kinds.go. Do not edit them in the repository.
+
+      - alert: AssentAgentDown
+        expr: max by (job, cluster, service) (assent:finding{kind="agent_down", severity="warning"})
+        for: 1m
+        labels: {severity: warning, finding: agent_down}
+        annotations:
+          summary: "An agent of {{ $labels.service }} inside a node is not running"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentagentdown
+
+      - alert: AssentAgentDown
+        expr: |
+          max by (job, cluster, service) (assent:finding{kind="agent_down"})
+          unless on (job, cluster, service) ALERTS{alertname="AssentAgentDown", alertstate="firing", severity="warning"}
+        for: 15m
+        labels: {severity: info, finding: agent_down}
+        annotations:
+          summary: "An agent of {{ $labels.service }} inside a node is not running"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentagentdown
+
+      - alert: AssentBranchLimit
+        expr: max by (job, cluster, service) (assent:finding{kind="branch_limit"})
+        for: 15s
+        labels: {severity: warning, finding: branch_limit}
+        annotations:
+          summary: "{{ $labels.service }} is at its limit of open branches, and transactions stall"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentbranchlimit
+
+      - alert: AssentBrokerUnconfirmed
+        expr: max by (job, cluster, service) (assent:finding{kind="broker_unconfirmed"})
+        for: 15m
+        labels: {severity: warning, finding: broker_unconfirmed}
+        annotations:
+          summary: "Messages to {{ $labels.service }} may go to another broker"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentbrokerunconfirmed
+
+      - alert: AssentCallsConflicting
+        expr: max by (job, cluster, service) (assent:finding{kind="calls_conflicting"})
+        for: 2m
+        labels: {severity: warning, finding: calls_conflicting}
+        annotations:
+          summary: "Most transactions at {{ $labels.service }} end in conflicts"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcallsconflicting
+
+      - alert: AssentCheckFailing
+        expr: max by (job, cluster, service) (assent:finding{kind="check_failing", severity="critical"})
+        for: 1m
+        labels: {severity: critical, finding: check_failing}
+        annotations:
+          summary: "A check at {{ $labels.service }} keeps failing"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcheckfailing
+
+      - alert: AssentCheckFailing
+        expr: |
+          max by (job, cluster, service) (assent:finding{kind="check_failing"})
+          unless on (job, cluster, service) ALERTS{alertname="AssentCheckFailing", alertstate="firing", severity="critical"}
+        for: 5m
+        labels: {severity: warning, finding: check_failing}
+        annotations:
+          summary: "A check at {{ $labels.service }} keeps failing"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcheckfailing
+
+      - alert: AssentCheckStarved
+        expr: max by (job, cluster, service) (assent:finding{kind="check_starved"})
+        labels: {severity: warning, finding: check_starved}
+        annotations:
+          summary: "The checks of {{ $labels.service }} wait for a connection from a pooler"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcheckstarved
+
+      - alert: AssentCleanupFailing
+        expr: max by (job, cluster, service) (assent:finding{kind="cleanup_failing"})
+        for: 15m
+        labels: {severity: warning, finding: cleanup_failing}
+        annotations:
+          summary: "{{ $labels.service }} cannot delete old records"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcleanupfailing
+
+      - alert: AssentCleanupHeld
+        expr: max by (job, cluster, service) (assent:finding{kind="cleanup_held", severity="warning"})
+        for: 15m
+        labels: {severity: warning, finding: cleanup_held}
+        annotations:
+          summary: "An old transaction or a pause keeps {{ $labels.service }} from deleting its records"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcleanupheld
+
+      - alert: AssentCleanupHeld
+        expr: |
+          max by (job, cluster, service) (assent:finding{kind="cleanup_held"})
+          unless on (job, cluster, service) ALERTS{alertname="AssentCleanupHeld", alertstate="firing", severity="warning"}
+        for: 60m
+        labels: {severity: info, finding: cleanup_held}
+        annotations:
+          summary: "An old transaction or a pause keeps {{ $labels.service }} from deleting its records"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcleanupheld
+
+      - alert: AssentClusterHeld
+        expr: max by (job, cluster) (assent:finding{kind="cluster_held"})
+        labels: {severity: critical, finding: cluster_held}
+        annotations:
+          summary: "The restored cluster is paused and accepts no transactions"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentclusterheld
+
+      - alert: AssentCommitsLost
+        expr: max by (job, cluster, service) (assent:finding{kind="commits_lost"})
+        labels: {severity: critical, finding: commits_lost}
+        annotations:
+          summary: "The database of {{ $labels.service }} has lost commits"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcommitslost
+
+      - alert: AssentHazardOpen
+        expr: max by (job, cluster) (assent:finding{kind="hazard", severity="critical"})
+        labels: {severity: critical, finding: hazard}
+        annotations:
+          summary: "A transaction has a hazard, or was settled manually, and is not resolved yet"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assenthazardopen
+
+      - alert: AssentHazardOpen
+        expr: |
+          max by (job, cluster) (assent:finding{kind="hazard", severity=~"critical|warning"})
+          unless on (job, cluster) ALERTS{alertname="AssentHazardOpen", alertstate="firing", severity="critical"}
+        labels: {severity: warning, finding: hazard}
+        annotations:
+          summary: "A transaction has a hazard, or was settled manually, and is not resolved yet"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assenthazardopen
+
+      - alert: AssentHazardOpen
+        expr: |
+          max by (job, cluster) (assent:finding{kind="hazard"})
+          unless on (job, cluster) ALERTS{alertname="AssentHazardOpen", alertstate="firing", severity=~"critical|warning"}
+        for: 15m
+        labels: {severity: info, finding: hazard}
+        annotations:
+          summary: "A transaction has a hazard, or was settled manually, and is not resolved yet"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assenthazardopen
+
+      - alert: AssentHistoryFailed
+        expr: max without (kind, severity) (assent_finding{kind="history_failed"})
+        for: 1m
+        labels: {severity: warning, finding: history_failed}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its history, or found it damaged"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assenthistoryfailed
+
+      - alert: AssentHistoryGap
+        expr: max without (kind, severity) (assent_finding{kind="history_gap", severity="warning"})
+        for: 5m
+        labels: {severity: warning, finding: history_gap}
+        annotations:
+          summary: "The history of {{ $labels.instance }} lacks transactions"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assenthistorygap
+
+      - alert: AssentHistoryGap
+        expr: |
+          max without (kind, severity) (assent_finding{kind="history_gap"})
+          unless on (job, cluster, instance) ALERTS{alertname="AssentHistoryGap", alertstate="firing", severity="warning"}
+        for: 15m
+        labels: {severity: info, finding: history_gap}
+        annotations:
+          summary: "The history of {{ $labels.instance }} lacks transactions"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assenthistorygap
+
+      - alert: AssentHistoryShort
+        expr: max without (kind, severity) (assent_finding{kind="history_short"})
+        for: 15m
+        labels: {severity: info, finding: history_short}
+        annotations:
+          summary: "The history of {{ $labels.instance }} goes back less than a day"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assenthistoryshort
+
+      - alert: AssentHoldOverdue
+        expr: max by (job, cluster, service) (assent:finding{kind="hold_overdue"})
+        for: 1m
+        labels: {severity: warning, finding: hold_overdue}
+        annotations:
+          summary: "{{ $labels.service }} has expired holds that have not been returned"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentholdoverdue
+
+      - alert: AssentHoldRowMissing
+        expr: max by (job, cluster, service) (assent:finding{kind="hold_row_missing"})
+        for: 1m
+        labels: {severity: info, finding: hold_row_missing}
+        annotations:
+          summary: "{{ $labels.service }} has expired holds whose rows are missing"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentholdrowmissing
+
+      - alert: AssentIdempotencyCapacity
+        expr: max without (kind, severity) (assent_finding{kind="idempotency_capacity"})
+        for: 15m
+        labels: {severity: warning, finding: idempotency_capacity}
+        annotations:
+          summary: "{{ $labels.instance }} gets more idempotency keys than half of its capacity"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentidempotencycapacity
+
+      - alert: AssentIdempotencyFull
+        expr: max without (kind, severity) (assent_finding{kind="idempotency_full"})
+        for: 2m
+        labels: {severity: critical, finding: idempotency_full}
+        annotations:
+          summary: "{{ $labels.instance }} has no room for its idempotency keys"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentidempotencyfull
+
+      - alert: AssentIdempotencyLost
+        expr: max by (job, cluster) (assent:finding{kind="idempotency_lost", severity="critical"})
+        for: 2m
+        labels: {severity: critical, finding: idempotency_lost}
+        annotations:
+          summary: "Unknown idempotency keys are rejected, because keys were lost"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentidempotencylost
+
+      - alert: AssentIdempotencyLost
+        expr: |
+          max by (job, cluster) (assent:finding{kind="idempotency_lost"})
+          unless on (job, cluster) ALERTS{alertname="AssentIdempotencyLost", alertstate="firing", severity="critical"}
+        for: 15m
+        labels: {severity: info, finding: idempotency_lost}
+        annotations:
+          summary: "Unknown idempotency keys are rejected, because keys were lost"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentidempotencylost
+
+      - alert: AssentIdempotencySlow
+        expr: max without (kind, severity) (assent_finding{kind="idempotency_slow"})
+        for: 15m
+        labels: {severity: warning, finding: idempotency_slow}
+        annotations:
+          summary: "{{ $labels.instance }} has too little memory for its idempotency keys"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentidempotencyslow
+
+      - alert: AssentFindingsIncomplete
+        expr: max by (job, cluster) (assent:finding{kind="incomplete", severity="critical"})
+        for: 15m
+        labels: {severity: critical, finding: incomplete}
+        annotations:
+          summary: "No node can check the whole cluster, so other alerts may be missing or outdated"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentfindingsincomplete
+
+      - alert: AssentFindingsIncomplete
+        expr: |
+          max by (job, cluster) (assent:finding{kind="incomplete"})
+          unless on (job, cluster) ALERTS{alertname="AssentFindingsIncomplete", alertstate="firing", severity="critical"}
+        for: 5m
+        labels: {severity: warning, finding: incomplete}
+        annotations:
+          summary: "No node can check the whole cluster, so other alerts may be missing or outdated"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentfindingsincomplete
+
+      - alert: AssentInstanceFailing
+        expr: max by (job, cluster, service) (assent:finding{kind="instance_failing", severity="warning"})
+        for: 5m
+        labels: {severity: warning, finding: instance_failing}
+        annotations:
+          summary: "An instance of {{ $labels.service }} keeps failing"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentinstancefailing
+
+      - alert: AssentInstanceFailing
+        expr: |
+          max by (job, cluster, service) (assent:finding{kind="instance_failing"})
+          unless on (job, cluster, service) ALERTS{alertname="AssentInstanceFailing", alertstate="firing", severity="warning"}
+        for: 15m
+        labels: {severity: info, finding: instance_failing}
+        annotations:
+          summary: "An instance of {{ $labels.service }} keeps failing"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentinstancefailing
+
+      - alert: AssentKeyQueueLong
+        expr: max by (job, cluster) (assent:finding{kind="key_queue"})
+        for: 5m
+        labels: {severity: warning, finding: key_queue}
+        annotations:
+          summary: "Transactions are queuing for a key"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentkeyqueuelong
+
+      - alert: AssentLocalCommitsOff
+        expr: max by (job, cluster, service) (assent:finding{kind="local_commits_off", severity="critical"})
+        for: 1m
+        labels: {severity: critical, finding: local_commits_off}
+        annotations:
+          summary: "Local commits are off at an agent of {{ $labels.service }}"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentlocalcommitsoff
+
+      - alert: AssentLocalCommitsOff
+        expr: |
+          max by (job, cluster, service) (assent:finding{kind="local_commits_off"})
+          unless on (job, cluster, service) ALERTS{alertname="AssentLocalCommitsOff", alertstate="firing", severity="critical"}
+        for: 1m
+        labels: {severity: warning, finding: local_commits_off}
+        annotations:
+          summary: "Local commits are off at an agent of {{ $labels.service }}"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentlocalcommitsoff
+
+      - alert: AssentMessageFailing
+        expr: max by (job, cluster, service) (assent:finding{kind="message_failing", severity="warning"})
+        for: 5m
+        labels: {severity: warning, finding: message_failing}
+        annotations:
+          summary: "A message to {{ $labels.service }} keeps failing"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentmessagefailing
+
+      - alert: AssentMessageFailing
+        expr: |
+          max by (job, cluster, service) (assent:finding{kind="message_failing"})
+          unless on (job, cluster, service) ALERTS{alertname="AssentMessageFailing", alertstate="firing", severity="warning"}
+        for: 15m
+        labels: {severity: info, finding: message_failing}
+        annotations:
+          summary: "A message to {{ $labels.service }} keeps failing"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentmessagefailing
+
+      - alert: AssentServiceDeclaresNoKeys
+        expr: max by (job, cluster, service) (assent:finding{kind="no_keys", severity="warning"})
+        for: 5m
+        labels: {severity: warning, finding: no_keys}
+        annotations:
+          summary: "{{ $labels.service }} is used without keys, so its transactions run one at a time"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentservicedeclaresnokeys
+
+      - alert: AssentServiceDeclaresNoKeys
+        expr: |
+          max by (job, cluster, service) (assent:finding{kind="no_keys"})
+          unless on (job, cluster, service) ALERTS{alertname="AssentServiceDeclaresNoKeys", alertstate="firing", severity="warning"}
+        for: 15m
+        labels: {severity: info, finding: no_keys}
+        annotations:
+          summary: "{{ $labels.service }} is used without keys, so its transactions run one at a time"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentservicedeclaresnokeys
+
+      - alert: AssentNodeCannotCall
+        expr: max by (job, cluster, node) (assent:finding{kind="node_cannot_call", severity="warning"})
+        for: 1m
+        labels: {severity: warning, finding: node_cannot_call}
+        annotations:
+          summary: "Node {{ $labels.node }} could not call some services as a leader"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentnodecannotcall
+
+      - alert: AssentNodeCannotCall
+        expr: |
+          max by (job, cluster, node) (assent:finding{kind="node_cannot_call"})
+          unless on (job, cluster, node) ALERTS{alertname="AssentNodeCannotCall", alertstate="firing", severity="warning"}
+        for: 15m
+        labels: {severity: info, finding: node_cannot_call}
+        annotations:
+          summary: "Node {{ $labels.node }} could not call some services as a leader"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentnodecannotcall
+
+      - alert: AssentReplicaDiverged
+        expr: max by (job, cluster, node) (assent:finding{kind="node_diverged"})
+        labels: {severity: critical, finding: node_diverged}
+        annotations:
+          summary: "The state of node {{ $labels.node }} has diverged"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentreplicadiverged
+
+      - alert: AssentNodeDown
+        expr: max by (job, cluster, node) (assent:finding{kind="node_down", severity!="warning"})
+        for: 15m
+        labels: {severity: info, finding: node_down}
+        annotations:
+          summary: "Node {{ $labels.node }} has no vote yet, and is not responding"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentnodedown
+
+      - alert: AssentNodeImpaired
+        expr: max without (kind, severity) (assent_finding{kind="node_impaired", severity="critical"})
+        for: 1m
+        labels: {severity: critical, finding: node_impaired}
+        annotations:
+          summary: "{{ $labels.instance }} is cut off from services or from other nodes"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentnodeimpaired
+
+      - alert: AssentNodeImpaired
+        expr: |
+          max without (kind, severity) (assent_finding{kind="node_impaired"})
+          unless on (job, cluster, instance) ALERTS{alertname="AssentNodeImpaired", alertstate="firing", severity="critical"}
+        for: 1m
+        labels: {severity: warning, finding: node_impaired}
+        annotations:
+          summary: "{{ $labels.instance }} is cut off from services or from other nodes"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentnodeimpaired
+
+      - alert: AssentOutcomeNotDelivered
+        expr: max by (job, cluster, service) (assent:finding{kind="not_delivered"})
+        for: 1m
+        labels: {severity: critical, finding: not_delivered}
+        annotations:
+          summary: "{{ $labels.service }} has not acknowledged a decision"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoutcomenotdelivered
+
+      - alert: AssentOperationDisabled
+        expr: max by (job, cluster, service) (assent:finding{kind="operation_disabled"})
+        for: 1m
+        labels: {severity: warning, finding: operation_disabled}
+        annotations:
+          summary: "{{ $labels.service }} has disabled an operation"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoperationdisabled
+
+      - alert: AssentOperationExposed
+        expr: max by (job, cluster, service) (assent:finding{kind="operation_exposed"})
+        for: 1m
+        labels: {severity: info, finding: operation_exposed}
+        annotations:
+          summary: "{{ $labels.service }} has an operation that its database does not fully protect"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoperationexposed
+
+      - alert: AssentOperationUnsafe
+        expr: max by (job, cluster, service) (assent:finding{kind="operation_unsafe"})
+        for: 1m
+        labels: {severity: warning, finding: operation_unsafe}
+        annotations:
+          summary: "{{ $labels.service }} has an operation that can lose data"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoperationunsafe
+
+      - alert: AssentOperationsPending
+        expr: max by (job, cluster, service) (assent:finding{kind="operations_pending", severity="warning"})
+        for: 15m
+        labels: {severity: warning, finding: operations_pending}
+        annotations:
+          summary: "The instances of {{ $labels.service }} do not all run its latest operations"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoperationspending
+
+      - alert: AssentOperationsPending
+        expr: |
+          max by (job, cluster, service) (assent:finding{kind="operations_pending"})
+          unless on (job, cluster, service) ALERTS{alertname="AssentOperationsPending", alertstate="firing", severity="warning"}
+        for: 60m
+        labels: {severity: info, finding: operations_pending}
+        annotations:
+          summary: "The instances of {{ $labels.service }} do not all run its latest operations"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoperationspending
+
+      - alert: AssentOrderKeyLagging
+        expr: max by (job, cluster, service) (assent:finding{kind="order_key_lagging"})
+        for: 5m
+        labels: {severity: warning, finding: order_key_lagging}
+        annotations:
+          summary: "An order key of {{ $labels.service }} lags"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentorderkeylagging
+
+      - alert: AssentOrphanedBranch
+        expr: max by (job, cluster, service) (assent:finding{kind="orphan"})
+        for: 1m
+        labels: {severity: critical, finding: orphan}
+        annotations:
+          summary: "{{ $labels.service }} holds prepared branches that Assent cannot finish"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentorphanedbranch
+
+      - alert: AssentOutboxFilling
+        expr: max by (job, cluster, service) (assent:finding{kind="outbox_filling"})
+        labels: {severity: warning, finding: outbox_filling}
+        annotations:
+          summary: "The outbox of {{ $labels.service }} is at least half full"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoutboxfilling
+
+      - alert: AssentOverloaded
+        expr: max by (job, cluster) (assent:finding{kind="overload", severity!="warning"})
+        for: 15m
+        labels: {severity: info, finding: overload}
+        annotations:
+          summary: "Calls queue inside a service"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoverloaded
+
+      - alert: AssentPoolsOversized
+        expr: max by (job, cluster, service) (assent:finding{kind="pools_oversized"})
+        for: 10m
+        labels: {severity: info, finding: pools_oversized}
+        annotations:
+          summary: "The agents at the database server of {{ $labels.service }} may open more connections than it accepts"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentpoolsoversized
+
+      - alert: AssentPreparesFailing
+        expr: max by (job, cluster, service) (assent:finding{kind="prepares_failing"})
+        for: 1m
+        labels: {severity: warning, finding: prepares_failing}
+        annotations:
+          summary: "{{ $labels.service }} accepts no new work"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentpreparesfailing
+
+      - alert: AssentRateLimited
+        expr: max by (job, cluster, service) (assent:finding{kind="rate_limited", severity="warning"})
+        for: 5m
+        labels: {severity: warning, finding: rate_limited}
+        annotations:
+          summary: "{{ $labels.service }} responds to some of its calls with 429"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentratelimited
+
+      - alert: AssentRateLimited
+        expr: |
+          max by (job, cluster, service) (assent:finding{kind="rate_limited"})
+          unless on (job, cluster, service) ALERTS{alertname="AssentRateLimited", alertstate="firing", severity="warning"}
+        for: 15m
+        labels: {severity: info, finding: rate_limited}
+        annotations:
+          summary: "{{ $labels.service }} responds to some of its calls with 429"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentratelimited
+
+      - alert: AssentReplicasDisagree
+        expr: max by (job, cluster) (assent:finding{kind="replicas_disagree"})
+        labels: {severity: critical, finding: replicas_disagree}
+        annotations:
+          summary: "The voters of a shard have different states, and no majority agrees"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentreplicasdisagree
+
+      - alert: AssentRestoredUnresolved
+        expr: max by (job, cluster) (assent:finding{kind="restored"})
+        labels: {severity: critical, finding: restored}
+        annotations:
+          summary: "The old cluster may have ended restored transactions differently"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentrestoredunresolved
+
+      - alert: AssentRowDisturbed
+        expr: max by (job, cluster, service) (assent:finding{kind="row_disturbed"})
+        for: 1m
+        labels: {severity: warning, finding: row_disturbed}
+        annotations:
+          summary: "Another writer has changed an undecided row at {{ $labels.service }}"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentrowdisturbed
+
+      - alert: AssentServiceRefusing
+        expr: max by (job, cluster, service) (assent:finding{kind="service_refusing", severity="critical"})
+        for: 30s
+        labels: {severity: critical, finding: service_refusing}
+        annotations:
+          summary: "{{ $labels.service }} rejects Assent's calls"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentservicerefusing
+
+      - alert: AssentServiceRefusing
+        expr: |
+          max by (job, cluster, service) (assent:finding{kind="service_refusing", severity=~"critical|warning"})
+          unless on (job, cluster, service) ALERTS{alertname="AssentServiceRefusing", alertstate="firing", severity="critical"}
+        for: 2m
+        labels: {severity: warning, finding: service_refusing}
+        annotations:
+          summary: "{{ $labels.service }} rejects Assent's calls"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentservicerefusing
+
+      - alert: AssentServiceRefusing
+        expr: |
+          max by (job, cluster, service) (assent:finding{kind="service_refusing"})
+          unless on (job, cluster, service) ALERTS{alertname="AssentServiceRefusing", alertstate="firing", severity=~"critical|warning"}
+        for: 15m
+        labels: {severity: info, finding: service_refusing}
+        annotations:
+          summary: "{{ $labels.service }} rejects Assent's calls"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentservicerefusing
+
+      - alert: AssentServiceSilent
+        expr: max by (job, cluster, service) (assent:finding{kind="service_silent", severity="critical"})
+        for: 30s
+        labels: {severity: critical, finding: service_silent}
+        annotations:
+          summary: "Calls to {{ $labels.service }} are failing"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentservicesilent
+
+      - alert: AssentServiceSilent
+        expr: |
+          max by (job, cluster, service) (assent:finding{kind="service_silent", severity=~"critical|warning"})
+          unless on (job, cluster, service) ALERTS{alertname="AssentServiceSilent", alertstate="firing", severity="critical"}
+        for: 2m
+        labels: {severity: warning, finding: service_silent}
+        annotations:
+          summary: "Calls to {{ $labels.service }} are failing"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentservicesilent
+
+      - alert: AssentServiceSilent
+        expr: |
+          max by (job, cluster, service) (assent:finding{kind="service_silent"})
+          unless on (job, cluster, service) ALERTS{alertname="AssentServiceSilent", alertstate="firing", severity=~"critical|warning"}
+        for: 15m
+        labels: {severity: info, finding: service_silent}
+        annotations:
+          summary: "Calls to {{ $labels.service }} are failing"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentservicesilent
+
+      - alert: AssentServiceSplit
+        expr: max by (job, cluster, service) (assent:finding{kind="service_split"})
+        labels: {severity: critical, finding: service_split}
+        annotations:
+          summary: "The instances of {{ $labels.service }} write to different database servers"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentservicesplit
+
+      - alert: AssentSweepFailing
+        expr: max by (job, cluster, service) (assent:finding{kind="sweep_failing"})
+        for: 15m
+        labels: {severity: warning, finding: sweep_failing}
+        annotations:
+          summary: "The prepared branches of {{ $labels.service }} cannot be listed"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentsweepfailing
+
+      - alert: AssentUndoStuck
+        expr: max by (job, cluster, service) (assent:finding{kind="undo_stuck"})
+        labels: {severity: critical, finding: undo_stuck}
+        annotations:
+          summary: "{{ $labels.service }} keeps failing to undo actions"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentundostuck
+
+      - alert: AssentValidationsSkipped
+        expr: max by (job, cluster, service) (assent:finding{kind="validations_skipped", severity="warning"})
+        for: 5m
+        labels: {severity: warning, finding: validations_skipped}
+        annotations:
+          summary: "Messages to {{ $labels.service }} are accepted without their validation"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentvalidationsskipped
+
+      - alert: AssentValidationsSkipped
+        expr: |
+          max by (job, cluster, service) (assent:finding{kind="validations_skipped"})
+          unless on (job, cluster, service) ALERTS{alertname="AssentValidationsSkipped", alertstate="firing", severity="warning"}
+        for: 15m
+        labels: {severity: info, finding: validations_skipped}
+        annotations:
+          summary: "Messages to {{ $labels.service }} are accepted without their validation"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentvalidationsskipped
+
+      - alert: AssentVoterLagging
+        expr: max by (job, cluster, node) (assent:finding{kind="voter_lagging"})
+        for: 5m
+        labels: {severity: warning, finding: voter_lagging}
+        annotations:
+          summary: "Node {{ $labels.node }} is far behind its leader"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentvoterlagging
+
+      - alert: AssentVotersMissing
+        expr: max by (job, cluster) (assent:finding{kind="voters_missing", severity="warning"})
+        for: 30m
+        labels: {severity: warning, finding: voters_missing}
+        annotations:
+          summary: "A shard has too few voters"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentvotersmissing
+
+      - alert: AssentVotersMissing
+        expr: |
+          max by (job, cluster) (assent:finding{kind="voters_missing"})
+          unless on (job, cluster) ALERTS{alertname="AssentVotersMissing", alertstate="firing", severity="warning"}
+        for: 60m
+        labels: {severity: info, finding: voters_missing}
+        annotations:
+          summary: "A shard has too few voters"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentvotersmissing
+
+      - alert: AssentZoneHoldsQuorum
+        expr: max by (job, cluster) (assent:finding{kind="zone_holds_quorum", severity="warning"})
+        for: 15m
+        labels: {severity: warning, finding: zone_holds_quorum}
+        annotations:
+          summary: "The loss of one zone would stop a shard"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentzoneholdsquorum
+
+      - alert: AssentZoneHoldsQuorum
+        expr: |
+          max by (job, cluster) (assent:finding{kind="zone_holds_quorum"})
+          unless on (job, cluster) ALERTS{alertname="AssentZoneHoldsQuorum", alertstate="firing", severity="warning"}
+        for: 60m
+        labels: {severity: info, finding: zone_holds_quorum}
+        annotations:
+          summary: "The loss of one zone would stop a shard"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentzoneholdsquorum
+
+      - alert: AssentZoneSettings
+        expr: max by (job, cluster) (assent:finding{kind="zone_settings"})
+        for: 30m
+        labels: {severity: warning, finding: zone_settings}
+        annotations:
+          summary: "The nodes' --zone or --leader-zones do not match"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentzonesettings

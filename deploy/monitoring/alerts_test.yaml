@@ -1,225 +1,123 @@
 # promtool test rules alerts_test.yaml
 # Samples are a minute apart. Cluster a has the problem. Cluster b comes close, and must not alert.
+# The first cases stand for all generated rules. A test in internal/node/findings compares each of those with the status.
 rule_files: [alerts.yaml]
 evaluation_interval: 1m
 
 tests:
-  - name: an unresponsive service raises one alert, however many nodes wait for it
+  - name: a finding keeps its delay while the nodes restart in turn; in b it ends too soon
     interval: 1m
     input_series:
-      - {series: 'assent_service_failing_seconds{cluster="a", instance="a1", service="bank", cause="silent"}', values: 0+60x3 0}
-      - {series: 'assent_service_failing_seconds{cluster="a", instance="a2", service="bank", cause="silent"}', values: 0 0+60x2 0}
-      - {series: 'assent_service_waiting_branches{cluster="a", instance="a1", service="bank"}', values: 2x4}
-      - {series: 'assent_service_waiting_branches{cluster="a", instance="a2", service="bank"}', values: 1x4}
-      - {series: 'assent_service_failing_seconds{cluster="b", instance="b1", service="bank", cause="silent"}', values: 29x4}
-      - {series: 'assent_service_failing_seconds{cluster="b", instance="b1", service="bank", cause="refusing"}', values: 90x4}
-      - {series: 'assent_service_waiting_branches{cluster="b", instance="b1", service="bank"}', values: 1x4}
+      - {series: 'assent_finding{cluster="a", instance="a1", kind="message_failing", severity="warning", service="bank"}', values: 1x1 stale 1x3 stale}
+      - {series: 'assent_finding{cluster="a", instance="a2", kind="message_failing", severity="warning", service="bank"}', values: 1x3 stale _ 1 stale}
+      - {series: 'assent_finding{cluster="b", instance="b1", kind="message_failing", severity="warning", service="bank"}', values: 1x3 stale}
     alert_rule_test:
-      - {alertname: AssentServiceSilent, eval_time: 1m, exp_alerts: []}
-      - alertname: AssentServiceSilent
-        eval_time: 3m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: service_silent, severity: critical, service: bank}
-            exp_annotations:
-              summary: "Calls to bank have been failing for 3m 0s"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentservicesilent
-      - {alertname: AssentServiceSilent, eval_time: 4m, exp_alerts: []}
-
-  - name: an unresponsive service without pending branches alerts only while it is called
-    interval: 1m
-    input_series:
-      - {series: 'assent_service_failing_seconds{cluster="a", instance="a1", service="bank", cause="silent"}', values: 0+60x6}
-      - {series: 'assent_service_waiting_branches{cluster="a", instance="a1", service="bank"}', values: 0x6}
-      - {series: 'assent_call_retries_total{cluster="a", instance="a1", service="bank", phase="prepare"}', values: 0+5x3 15x2}
-    alert_rule_test:
-      - alertname: AssentServiceSilent
-        eval_time: 3m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: service_silent, severity: critical, service: bank}
-            exp_annotations:
-              summary: "Calls to bank have been failing for 3m 0s"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentservicesilent
-      - {alertname: AssentServiceSilent, eval_time: 6m, exp_alerts: []}
-
-  - name: a service fails all prepares; at b that ends at once
-    interval: 1m
-    input_series:
-      - {series: 'assent_service_prepares_failing{cluster="a", instance="a1", service="stock"}', values: 1x2 0}
-      - {series: 'assent_service_prepares_failing{cluster="a", instance="a2", service="stock"}', values: 0x3}
-      - {series: 'assent_service_prepares_failing{cluster="b", instance="b1", service="stock"}', values: 0 0 1 0}
-    alert_rule_test:
-      - alertname: AssentPreparesFailing
-        eval_time: 2m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: prepares_failing, severity: warning, service: stock}
-            exp_annotations:
-              summary: "stock accepts no new work"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentpreparesfailing
-      - {alertname: AssentPreparesFailing, eval_time: 3m, exp_alerts: []}
-
-  - name: conflicts stall a service; at b that ends within a minute
-    interval: 1m
-    input_series:
-      - {series: 'assent_service_calls_conflicting{cluster="a", instance="a1", service="bank"}', values: 1x2 0}
-      - {series: 'assent_service_calls_conflicting{cluster="b", instance="b1", service="bank"}', values: 0 1 1 0}
-    alert_rule_test:
-      - alertname: AssentCallsConflicting
-        eval_time: 2m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: calls_conflicting, severity: warning, service: bank}
-            exp_annotations:
-              summary: "Most transactions at bank end in conflicts"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcallsconflicting
-      - {alertname: AssentCallsConflicting, eval_time: 3m, exp_alerts: []}
-
-  - name: validations keep being skipped
-    interval: 1m
-    input_series:
-      - {series: 'assent_service_unsent_validations{cluster="a", instance="a1", service="mail"}', values: 3x5 0}
-      - {series: 'assent_service_unsent_validations{cluster="b", instance="b1", service="mail"}', values: 0x4 20 0}
-    alert_rule_test:
-      - alertname: AssentValidationsSkipped
+      - {alertname: AssentMessageFailing, eval_time: 4m, exp_alerts: []}
+      - alertname: AssentMessageFailing
         eval_time: 5m
         exp_alerts:
-          - exp_labels: {cluster: a, finding: validations_skipped, severity: warning, service: mail}
+          - exp_labels: {cluster: a, finding: message_failing, severity: warning, service: bank}
             exp_annotations:
-              summary: "Messages to mail are accepted without their validation"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentvalidationsskipped
-      - {alertname: AssentValidationsSkipped, eval_time: 6m, exp_alerts: []}
+              summary: "A message to bank keeps failing"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentmessagefailing
+      - {alertname: AssentMessageFailing, eval_time: 7m, exp_alerts: []}
 
-  - name: a service keeps responding with 429
+  - name: the old findings of a node that is cut off count only while no node sees the whole cluster
     interval: 1m
     input_series:
-      - {series: 'assent_service_rate_limited_ratio{cluster="a", instance="a1", service="pay"}', values: 0.25x5 0}
-      - {series: 'assent_service_rate_limited_ratio{cluster="b", instance="b1", service="pay"}', values: 0.09x6}
+      - {series: 'assent_finding{cluster="a", instance="a1", kind="message_failing", severity="warning", service="bank"}', values: 1x8}
+      - {series: 'assent_findings_complete{cluster="a", instance="a1"}', values: 0x8}
+      - {series: 'assent_findings_complete{cluster="a", instance="a2"}', values: 0x6 1x1}
+      - {series: 'assent_findings_complete{cluster="b", instance="b1"}', values: 1x8}
     alert_rule_test:
-      - alertname: AssentRateLimited
+      - alertname: AssentMessageFailing
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: message_failing, severity: warning, service: bank}
+            exp_annotations:
+              summary: "A message to bank keeps failing"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentmessagefailing
+      - {alertname: AssentMessageFailing, eval_time: 7m, exp_alerts: []}
+
+  - name: a warning lasts until its critical alert replaces it
+    interval: 1m
+    input_series:
+      - {series: 'assent_finding{cluster="a", instance="a1", kind="check_failing", severity="warning", service="bank"}', values: 1x5 stale}
+      - {series: 'assent_finding{cluster="a", instance="a1", kind="check_failing", severity="critical", service="bank"}', values: _x6 1x1}
+    alert_rule_test:
+      - alertname: AssentCheckFailing
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: check_failing, severity: warning, service: bank}
+            exp_annotations:
+              summary: "A check at bank keeps failing"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcheckfailing
+      - alertname: AssentCheckFailing
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: check_failing, severity: critical, service: bank}
+            exp_annotations:
+              summary: "A check at bank keeps failing"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcheckfailing
+
+  - name: a finding that alternates between two severities alerts at the lower one
+    interval: 1m
+    input_series:
+      - {series: 'assent_finding{cluster="a", instance="a1", kind="check_failing", severity="warning", service="bank"}', values: 1 stale 1 stale 1 stale}
+      - {series: 'assent_finding{cluster="a", instance="a1", kind="check_failing", severity="critical", service="bank"}', values: _ 1 stale 1 stale 1}
+    alert_rule_test:
+      - alertname: AssentCheckFailing
         eval_time: 5m
         exp_alerts:
-          - exp_labels: {cluster: a, finding: rate_limited, severity: warning, service: pay}
+          - exp_labels: {cluster: a, finding: check_failing, severity: warning, service: bank}
             exp_annotations:
-              summary: "pay responds to 25% of its calls with 429"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentratelimited
-      - {alertname: AssentRateLimited, eval_time: 6m, exp_alerts: []}
+              summary: "A check at bank keeps failing"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcheckfailing
 
-  - name: a service that rejects calls raises one alert, however many nodes wait for it
+  - name: a node that is cut off still reports on itself
     interval: 1m
     input_series:
-      - {series: 'assent_service_failing_seconds{cluster="a", instance="a1", service="bank", cause="refusing"}', values: 0+60x3 0}
-      - {series: 'assent_service_failing_seconds{cluster="a", instance="a2", service="bank", cause="refusing"}', values: 0 0+60x2 0}
-      - {series: 'assent_service_waiting_branches{cluster="a", instance="a1", service="bank"}', values: 2x4}
-      - {series: 'assent_service_waiting_branches{cluster="a", instance="a2", service="bank"}', values: 1x4}
-      - {series: 'assent_service_failing_seconds{cluster="b", instance="b1", service="bank", cause="refusing"}', values: 29x4}
-      - {series: 'assent_service_failing_seconds{cluster="b", instance="b1", service="bank", cause="silent"}', values: 90x4}
-      - {series: 'assent_service_waiting_branches{cluster="b", instance="b1", service="bank"}', values: 1x4}
+      - {series: 'assent_finding{cluster="a", instance="a1", kind="node_impaired", severity="warning"}', values: 1x1}
+      - {series: 'assent_findings_complete{cluster="a", instance="a1"}', values: 0x1}
+      - {series: 'assent_findings_complete{cluster="a", instance="a2"}', values: 1x1}
     alert_rule_test:
-      - {alertname: AssentServiceRefusing, eval_time: 1m, exp_alerts: []}
-      - alertname: AssentServiceRefusing
-        eval_time: 3m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: service_refusing, severity: critical, service: bank}
-            exp_annotations:
-              summary: "bank has rejected Assent's calls for 3m 0s"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentservicerefusing
-      - {alertname: AssentServiceRefusing, eval_time: 4m, exp_alerts: []}
-
-  - name: a rejecting service without pending branches alerts only while it is called
-    interval: 1m
-    input_series:
-      - {series: 'assent_service_failing_seconds{cluster="a", instance="a1", service="bank", cause="refusing"}', values: 0+60x6}
-      - {series: 'assent_service_waiting_branches{cluster="a", instance="a1", service="bank"}', values: 0x6}
-      - {series: 'assent_call_retries_total{cluster="a", instance="a1", service="bank", phase="prepare"}', values: 0+5x3 15x2}
-    alert_rule_test:
-      - alertname: AssentServiceRefusing
-        eval_time: 3m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: service_refusing, severity: critical, service: bank}
-            exp_annotations:
-              summary: "bank has rejected Assent's calls for 3m 0s"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentservicerefusing
-      - {alertname: AssentServiceRefusing, eval_time: 6m, exp_alerts: []}
-
-  - name: an undelivered outcome stays one alert when the leader changes
-    interval: 1m
-    input_series:
-      - {series: 'assent_service_in_doubt_age_seconds{cluster="a", instance="a1", service="bank"}', values: 0 60 0 0}
-      - {series: 'assent_service_in_doubt_age_seconds{cluster="a", instance="a2", service="bank"}', values: 0 0 120 0}
-      - {series: 'assent_service_in_doubt_age_seconds{cluster="b", instance="b1", service="bank"}', values: 59x3}
-    alert_rule_test:
-      - {alertname: AssentOutcomeNotDelivered, eval_time: 1m, exp_alerts: []}
-      - alertname: AssentOutcomeNotDelivered
-        eval_time: 2m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: not_delivered, severity: critical, service: bank}
-            exp_annotations:
-              summary: "bank has not acknowledged a decision for 2m 0s"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoutcomenotdelivered
-      - {alertname: AssentOutcomeNotDelivered, eval_time: 3m, exp_alerts: []}
-
-  - name: replicas report the same hazard
-    interval: 1m
-    input_series:
-      - {series: 'assent_hazards_open{cluster="a", instance="a1"}', values: 0 1 0}
-      - {series: 'assent_hazards_open{cluster="a", instance="a2"}', values: 0 1 0}
-      - {series: 'assent_hazards_open{cluster="b", instance="b1"}', values: 0x2}
-      - {series: 'assent_hazards_settled_as_decided{cluster="a", instance="a1"}', values: 0x2}
-      - {series: 'assent_hazards_settled_as_decided{cluster="a", instance="a2"}', values: 0x2}
-      - {series: 'assent_hazards_settled_as_decided{cluster="b", instance="b1"}', values: 0x2}
-      - {series: 'assent_hazards_restored{cluster="a", instance="a1"}', values: 0x2}
-      - {series: 'assent_hazards_restored{cluster="a", instance="a2"}', values: 0x2}
-      - {series: 'assent_hazards_restored{cluster="b", instance="b1"}', values: 0x2}
-    alert_rule_test:
-      - {alertname: AssentHazardOpen, eval_time: 0m, exp_alerts: []}
-      - alertname: AssentHazardOpen
+      - alertname: AssentNodeImpaired
         eval_time: 1m
         exp_alerts:
-          - exp_labels: {cluster: a, finding: hazard, severity: critical}
+          - exp_labels: {cluster: a, instance: a1, finding: node_impaired, severity: warning}
             exp_annotations:
-              summary: "A transaction has a hazard that an operator must resolve"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assenthazardopen
-      - {alertname: AssentHazardOpen, eval_time: 2m, exp_alerts: []}
+              summary: "a1 is cut off from services or from other nodes"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentnodeimpaired
 
-  - name: a branch that was settled as decided is a warning, and does not hide a hazard
+  - name: one node is not upgraded
     interval: 1m
     input_series:
-      - {series: 'assent_hazards_open{cluster="a", instance="a1"}', values: 0 500 501}
-      - {series: 'assent_hazards_settled_as_decided{cluster="a", instance="a1"}', values: 0 500 500}
-      - {series: 'assent_hazards_restored{cluster="a", instance="a1"}', values: 0x2}
+      - {series: 'assent_shards{cluster="a", instance="a1"}', values: 1x30}
+      - {series: 'assent_shards{cluster="a", instance="a2"}', values: 1x30}
+      - {series: 'assent_findings_complete{cluster="a", instance="a2"}', values: 1x30}
     alert_rule_test:
-      - {alertname: AssentHazardOpen, eval_time: 0m, exp_alerts: []}
-      - alertname: AssentHazardOpen
-        eval_time: 1m
+      - {alertname: AssentFindingsIncomplete, eval_time: 29m, exp_alerts: []}
+      - alertname: AssentFindingsIncomplete
+        eval_time: 30m
         exp_alerts:
-          - &settled
-            exp_labels: {cluster: a, finding: hazard, severity: warning}
+          - exp_labels: {cluster: a, instance: a1, finding: incomplete, cause: old_release, severity: warning}
             exp_annotations:
-              summary: "A manually settled transaction is not resolved yet"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assenthazardopen
-      - alertname: AssentHazardOpen
-        eval_time: 2m
-        exp_alerts:
-          - *settled
-          - exp_labels: {cluster: a, finding: hazard, severity: critical}
-            exp_annotations:
-              summary: "A transaction has a hazard that an operator must resolve"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assenthazardopen
+              summary: "a1 runs a release that is too old for these rules"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentfindingsincomplete
 
-  - name: stuck compensations are summed over all leaders
+  - name: a broken operations file alerts once, although both its agent and the nodes report it
     interval: 1m
     input_series:
-      - {series: 'assent_service_stuck_undos{cluster="a", instance="a1", service="bank"}', values: 0 1 0}
-      - {series: 'assent_service_stuck_undos{cluster="a", instance="a2", service="bank"}', values: 0 2 0}
-      - {series: 'assent_service_stuck_undos{cluster="b", instance="b1", service="bank"}', values: 0x2}
+      - {series: 'assent_agent_operations_file_valid{cluster="a", job="agents", instance="pod", service="bank"}', values: 0x1}
+      - {series: 'assent_finding{cluster="a", instance="a1", kind="file_unusable", severity="warning", service="bank"}', values: 1x1}
     alert_rule_test:
-      - {alertname: AssentUndoStuck, eval_time: 0m, exp_alerts: []}
-      - alertname: AssentUndoStuck
+      - alertname: AssentFileUnusable
         eval_time: 1m
         exp_alerts:
-          - exp_labels: {cluster: a, finding: undo_stuck, severity: critical, service: bank}
+          - exp_labels: {cluster: a, job: agents, instance: pod, service: bank, flag: --operations, finding: file_unusable, severity: warning}
             exp_annotations:
-              summary: "bank keeps failing to undo 3 of its actions"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentundostuck
-      - {alertname: AssentUndoStuck, eval_time: 2m, exp_alerts: []}
+              summary: "The agent of bank on pod cannot load its operations file"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentfileunusable
 
   - name: a shard has no leader; in b one node is cut off, in c the leader is not scraped
     interval: 1m
@@ -313,72 +211,6 @@ tests:
               summary: "No node is responding"
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentnodedown
       - {alertname: AssentNodeDown, eval_time: 11m, exp_alerts: []}
-
-  - name: a node is impaired until it heals
-    interval: 1m
-    input_series:
-      - {series: 'assent_node_impaired{cluster="a", instance="a1"}', values: 0 1 1 1 0}
-      - {series: 'assent_node_impaired{cluster="a", instance="a2"}', values: 0x4}
-    alert_rule_test:
-      - {alertname: AssentNodeImpaired, eval_time: 1m, exp_alerts: []}
-      - alertname: AssentNodeImpaired
-        eval_time: 3m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: node_impaired, severity: warning, instance: a1}
-            exp_annotations:
-              summary: "a1 is cut off from services or from other nodes"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentnodeimpaired
-      - {alertname: AssentNodeImpaired, eval_time: 4m, exp_alerts: []}
-
-  - name: a lagging voter raises one alert, however many nodes see it; in b it catches up after a restart
-    interval: 1m
-    input_series:
-      - {series: 'assent_voter_lag_seconds{cluster="a", instance="a1", node="n3"}', values: 0 20+30x5 0}
-      - {series: 'assent_voter_lag_seconds{cluster="a", instance="a2", node="n3"}', values: 0 21+30x5 0}
-      - {series: 'assent_voter_lag_seconds{cluster="a", instance="a1", node="n2"}', values: 0x7}
-      - {series: 'assent_voter_lag_seconds{cluster="b", instance="b1", node="n3"}', values: 0 0 0 3600 900 200 20 0}
-    alert_rule_test:
-      - {alertname: AssentVoterLagging, eval_time: 5m, exp_alerts: []}
-      - alertname: AssentVoterLagging
-        eval_time: 6m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: voter_lagging, severity: warning, node: n3}
-            exp_annotations:
-              summary: "Node n3 is far behind its leader"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentvoterlagging
-      - {alertname: AssentVoterLagging, eval_time: 7m, exp_alerts: []}
-
-  - name: a leader reports that its voters disagree
-    interval: 1m
-    input_series:
-      - {series: 'assent_shards_disputed{cluster="a", instance="a1"}', values: 0 1 0}
-      - {series: 'assent_shards_disputed{cluster="a", instance="a2"}', values: 0 0 0}
-    alert_rule_test:
-      - {alertname: AssentReplicasDisagree, eval_time: 0m, exp_alerts: []}
-      - alertname: AssentReplicasDisagree
-        eval_time: 1m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: replicas_disagree, severity: critical}
-            exp_annotations:
-              summary: "The voters of a shard have different states, and no majority agrees"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentreplicasdisagree
-      - {alertname: AssentReplicasDisagree, eval_time: 2m, exp_alerts: []}
-
-  - name: the others report a diverged node until it is removed
-    interval: 1m
-    input_series:
-      - {series: 'assent_member_diverged{cluster="a", instance="a1", node="n3"}', values: _ 1 stale}
-      - {series: 'assent_member_diverged{cluster="a", instance="a2", node="n3"}', values: _ 1 stale}
-    alert_rule_test:
-      - {alertname: AssentReplicaDiverged, eval_time: 0m, exp_alerts: []}
-      - alertname: AssentReplicaDiverged
-        eval_time: 1m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: node_diverged, severity: critical, node: n3}
-            exp_annotations:
-              summary: "The state of node n3 has diverged"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentreplicadiverged
-      - {alertname: AssentReplicaDiverged, eval_time: 2m, exp_alerts: []}
 
   - name: a log is slow and busy, or very slow
     interval: 1m
@@ -534,105 +366,6 @@ tests:
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentmemorylow
       - {alertname: AssentMemoryLow, eval_time: 4m, exp_alerts: []}
 
-  - name: a history is short, fails and is refilled
-    interval: 1m
-    input_series:
-      - {series: 'assent_history_failed{cluster="a", instance="a1"}', values: 0 1x20 0x20}
-      - {series: 'assent_history_missing_records{cluster="a", instance="a1"}', values: 0 12x20 0x20}
-      - {series: 'assent_history_oldest_timestamp_seconds{cluster="a", instance="a1"}', values: 1x40}
-      - {series: 'assent_history_trimmed_timestamp_seconds{cluster="a", instance="a1"}', values: 0 30x40}
-      - {series: 'assent_history_oldest_timestamp_seconds{cluster="b", instance="b1"}', values: 1x40}
-      - {series: 'assent_history_trimmed_timestamp_seconds{cluster="b", instance="b1"}', values: 0x40}
-    alert_rule_test:
-      - {alertname: AssentHistoryFailed, eval_time: 0m, exp_alerts: []}
-      - alertname: AssentHistoryFailed
-        eval_time: 20m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: history_failed, severity: warning, instance: a1}
-            exp_annotations:
-              summary: "a1 cannot write its history, or found it damaged"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assenthistoryfailed
-      - {alertname: AssentHistoryGap, eval_time: 0m, exp_alerts: []}
-      - alertname: AssentHistoryGap
-        eval_time: 20m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: history_gap, severity: info, instance: a1}
-            exp_annotations:
-              summary: "The history of a1 lacks 12 transactions"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assenthistorygap
-      - {alertname: AssentHistoryShort, eval_time: 0m, exp_alerts: []}
-      - alertname: AssentHistoryShort
-        eval_time: 20m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: history_short, severity: info, instance: a1}
-            exp_annotations:
-              summary: "The history of a1 goes back less than a day"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assenthistoryshort
-
-  - name: one node rejects unknown idempotency keys, because keys were lost
-    interval: 1m
-    input_series:
-      - {series: 'assent_idempotency_lost{cluster="a", instance="a1"}', values: 1x20}
-      - {series: 'assent_idempotency_lost{cluster="a", instance="a2"}', values: 0x20}
-    alert_rule_test:
-      - {alertname: AssentIdempotencyLost, eval_time: 0m, exp_alerts: []}
-      - alertname: AssentIdempotencyLost
-        eval_time: 20m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: idempotency_lost, severity: critical, instance: a1}
-            exp_annotations:
-              summary: "a1 rejects unknown idempotency keys, because keys were lost"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentidempotencylost
-
-  - name: one node has no room for its idempotency keys
-    interval: 1m
-    input_series:
-      - {series: 'assent_idempotency_full{cluster="a", instance="a1"}', values: 1x20}
-      - {series: 'assent_idempotency_full{cluster="a", instance="a2"}', values: 0x20}
-    alert_rule_test:
-      - {alertname: AssentIdempotencyFull, eval_time: 0m, exp_alerts: []}
-      - alertname: AssentIdempotencyFull
-        eval_time: 20m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: idempotency_full, severity: critical, instance: a1}
-            exp_annotations:
-              summary: "a1 has no room for its idempotency keys"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentidempotencyfull
-
-  - name: one node gets more idempotency keys than half of its capacity
-    interval: 1m
-    input_series:
-      - {series: 'assent_idempotency_keys{cluster="a", instance="a1", kind="expected"}', values: 60x20}
-      - {series: 'assent_idempotency_keys{cluster="a", instance="a2", kind="expected"}', values: 40x20}
-      - {series: 'assent_idempotency_keys{cluster="a", instance="a1", kind="capacity"}', values: 100x20}
-      - {series: 'assent_idempotency_keys{cluster="a", instance="a2", kind="capacity"}', values: 100x20}
-    alert_rule_test:
-      - {alertname: AssentIdempotencyCapacity, eval_time: 0m, exp_alerts: []}
-      - alertname: AssentIdempotencyCapacity
-        eval_time: 20m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: idempotency_capacity, severity: warning, instance: a1}
-            exp_annotations:
-              summary: "a1 gets more idempotency keys than half of its capacity"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentidempotencycapacity
-
-  - name: one node lacks memory for its idempotency keys, and another has no keys
-    interval: 1m
-    input_series:
-      - {series: 'assent_idempotency_filter_bytes{cluster="a", instance="a1", kind="used"}', values: 50x20}
-      - {series: 'assent_idempotency_filter_bytes{cluster="a", instance="a1", kind="needed"}', values: 100x20}
-      - {series: 'assent_idempotency_filter_bytes{cluster="a", instance="a2", kind="used"}', values: 0x20}
-      - {series: 'assent_idempotency_filter_bytes{cluster="a", instance="a2", kind="needed"}', values: 0x20}
-    alert_rule_test:
-      - {alertname: AssentIdempotencySlow, eval_time: 0m, exp_alerts: []}
-      - alertname: AssentIdempotencySlow
-        eval_time: 20m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: idempotency_slow, severity: warning, instance: a1}
-            exp_annotations:
-              summary: "a1 has too little memory for its idempotency keys"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentidempotencyslow
-
   - name: a certificate is about to expire, and is renewed
     interval: 1m
     input_series:
@@ -736,20 +469,6 @@ tests:
               summary: "The data directory of a1 is gone: take a backup before you stop it"
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentfileunusable
 
-  - name: a removed node is not replaced
-    interval: 1m
-    input_series:
-      - {series: 'assent_shards_missing_voters{cluster="a", instance="a1"}', values: 2x30}
-    alert_rule_test:
-      - {alertname: AssentVotersMissing, eval_time: 29m, exp_alerts: []}
-      - alertname: AssentVotersMissing
-        eval_time: 30m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: voters_missing, severity: warning}
-            exp_annotations:
-              summary: "Voters are missing in 2 of the shards"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentvotersmissing
-
   - name: the latest backup that any node knows of counts (the test begins at time 0)
     interval: 1m
     input_series:
@@ -800,54 +519,6 @@ tests:
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoverloaded
       - {alertname: AssentOverloaded, eval_time: 9m, exp_alerts: []}
 
-  - name: an agent stalls at its limit of open branches; at b that ends at once
-    interval: 1m
-    input_series:
-      - {series: 'assent_service_branch_limit_stalled{cluster="a", instance="a1", service="stock"}', values: 1x2 0}
-      - {series: 'assent_service_branch_limit_stalled{cluster="b", instance="b1", service="stock"}', values: 0 0 1 0}
-    alert_rule_test:
-      - alertname: AssentBranchLimit
-        eval_time: 2m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: branch_limit, severity: warning, service: stock}
-            exp_annotations:
-              summary: "stock is at its limit of open branches, and transactions stall"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentbranchlimit
-      - {alertname: AssentBranchLimit, eval_time: 3m, exp_alerts: []}
-
-  - name: replicas report the same queue
-    interval: 1m
-    input_series:
-      - {series: 'assent_lock_longest_queue{cluster="a", instance="a1"}', values: 100x5 0}
-      - {series: 'assent_lock_longest_queue{cluster="b", instance="b1"}', values: 99x6}
-      - {series: 'assent_lock_longest_queue{cluster="b", instance="b2"}', values: 99x6}
-    alert_rule_test:
-      - {alertname: AssentKeyQueueLong, eval_time: 4m, exp_alerts: []}
-      - alertname: AssentKeyQueueLong
-        eval_time: 5m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: key_queue, severity: warning}
-            exp_annotations:
-              summary: "100 transactions are waiting for one key"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentkeyqueuelong
-      - {alertname: AssentKeyQueueLong, eval_time: 6m, exp_alerts: []}
-
-  - name: operations keep arriving without keys; b had only one
-    interval: 1m
-    input_series:
-      - {series: 'assent_undeclared_key_operations_total{cluster="a", instance="a1", service="bank"}', values: 0+1x16 16x3}
-      - {series: 'assent_undeclared_key_operations_total{cluster="b", instance="b1", service="bank"}', values: 0 1x18}
-    alert_rule_test:
-      - {alertname: AssentServiceDeclaresNoKeys, eval_time: 15m, exp_alerts: []}
-      - alertname: AssentServiceDeclaresNoKeys
-        eval_time: 16m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: no_keys, severity: info, service: bank}
-            exp_annotations:
-              summary: "bank is used without keys, so its transactions run one at a time"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentservicedeclaresnokeys
-      - {alertname: AssentServiceDeclaresNoKeys, eval_time: 19m, exp_alerts: []}
-
   - name: a node is left unprotected
     interval: 1m
     input_series:
@@ -863,460 +534,6 @@ tests:
               summary: "a1 can be reached without TLS or authentication"
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentunprotected
       - {alertname: AssentUnprotected, eval_time: 16m, exp_alerts: []}
-
-  - name: a message keeps failing, while brief failures do not alert
-    interval: 1m
-    input_series:
-      - {series: 'assent_service_failing_message_seconds{cluster="a", instance="a1", service="mail"}', values: 0+60x6 0}
-      - {series: 'assent_service_failing_message_seconds{cluster="a", instance="a2", service="mail"}', values: 0x7}
-      - {series: 'assent_service_failing_message_seconds{cluster="b", instance="b1", service="mail"}', values: 14x7}
-    alert_rule_test:
-      - {alertname: AssentMessageFailing, eval_time: 5m, exp_alerts: []}
-      - alertname: AssentMessageFailing
-        eval_time: 6m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: message_failing, severity: warning, service: mail}
-            exp_annotations:
-              summary: "A message to mail has been failing for 6m 0s"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentmessagefailing
-      - {alertname: AssentMessageFailing, eval_time: 7m, exp_alerts: []}
-
-  - name: an outbox alerts as soon as it is half full
-    interval: 1m
-    input_series:
-      - {series: 'assent_service_outbox_used_ratio{cluster="a", instance="a1", service="mail"}', values: 0.49 0.5 0.1}
-      - {series: 'assent_service_outbox_used_ratio{cluster="a", instance="a2", service="mail"}', values: 0.2x2}
-    alert_rule_test:
-      - {alertname: AssentOutboxFilling, eval_time: 0m, exp_alerts: []}
-      - alertname: AssentOutboxFilling
-        eval_time: 1m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: outbox_filling, severity: warning, service: mail}
-            exp_annotations:
-              summary: "The outbox of mail is 50% full"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoutboxfilling
-      - {alertname: AssentOutboxFilling, eval_time: 2m, exp_alerts: []}
-
-  - name: an order key stays behind for five minutes
-    interval: 1m
-    input_series:
-      - {series: 'assent_service_order_lag_seconds{cluster="a", instance="a1", service="events"}', values: 0+60x6 0}
-      - {series: 'assent_service_order_lag_seconds{cluster="b", instance="b1", service="events"}', values: 29x7}
-    alert_rule_test:
-      - {alertname: AssentOrderKeyLagging, eval_time: 5m, exp_alerts: []}
-      - alertname: AssentOrderKeyLagging
-        eval_time: 6m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: order_key_lagging, severity: warning, service: events}
-            exp_annotations:
-              summary: "An order key of events is 6m 0s behind"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentorderkeylagging
-      - {alertname: AssentOrderKeyLagging, eval_time: 7m, exp_alerts: []}
-
-  - name: a broker stays unconfirmed for longer than a rollout
-    interval: 1m
-    input_series:
-      - {series: 'assent_service_broker_unconfirmed{cluster="a", instance="a1", service="mail"}', values: 1x15 0}
-    alert_rule_test:
-      - {alertname: AssentBrokerUnconfirmed, eval_time: 14m, exp_alerts: []}
-      - alertname: AssentBrokerUnconfirmed
-        eval_time: 15m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: broker_unconfirmed, severity: warning, service: mail}
-            exp_annotations:
-              summary: "Messages to mail may go to another broker"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentbrokerunconfirmed
-      - {alertname: AssentBrokerUnconfirmed, eval_time: 16m, exp_alerts: []}
-
-  - name: an orphan stays one alert when the leader changes
-    interval: 1m
-    input_series:
-      - {series: 'assent_service_orphans{cluster="a", instance="a1", service="bank"}', values: 0 2 0 0}
-      - {series: 'assent_service_orphans{cluster="a", instance="a2", service="bank"}', values: 0 0 2 0}
-      - {series: 'assent_service_orphans{cluster="b", instance="b1", service="bank"}', values: 0x3}
-    alert_rule_test:
-      - {alertname: AssentOrphanedBranch, eval_time: 1m, exp_alerts: []}
-      - alertname: AssentOrphanedBranch
-        eval_time: 2m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: orphan, severity: critical, service: bank}
-            exp_annotations:
-              summary: "bank holds prepared branches that Assent cannot finish"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentorphanedbranch
-      - {alertname: AssentOrphanedBranch, eval_time: 3m, exp_alerts: []}
-
-  - name: a listing cannot be read
-    interval: 1m
-    input_series:
-      - {series: 'assent_service_sweep_failing_seconds{cluster="a", instance="a1", service="bank"}', values: 0+60x16 0}
-      - {series: 'assent_service_sweep_failing_seconds{cluster="b", instance="b1", service="bank"}', values: 59x17}
-    alert_rule_test:
-      - {alertname: AssentSweepFailing, eval_time: 15m, exp_alerts: []}
-      - alertname: AssentSweepFailing
-        eval_time: 16m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: sweep_failing, severity: warning, service: bank}
-            exp_annotations:
-              summary: "The prepared branches of bank cannot be listed"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentsweepfailing
-      - {alertname: AssentSweepFailing, eval_time: 17m, exp_alerts: []}
-
-  - name: a database has lost commits
-    interval: 1m
-    input_series:
-      - {series: 'assent_service_lost_commits{cluster="a", instance="a1", service="bank"}', values: 0 2 0}
-    alert_rule_test:
-      - {alertname: AssentCommitsLost, eval_time: 0m, exp_alerts: []}
-      - alertname: AssentCommitsLost
-        eval_time: 1m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: commits_lost, severity: critical, service: bank}
-            exp_annotations:
-              summary: "The database of bank has lost commits"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcommitslost
-      - {alertname: AssentCommitsLost, eval_time: 2m, exp_alerts: []}
-
-  - name: instances use different servers
-    interval: 1m
-    input_series:
-      - {series: 'assent_service_split_servers{cluster="a", instance="a1", service="bank"}', values: 0 2 0}
-    alert_rule_test:
-      - {alertname: AssentServiceSplit, eval_time: 0m, exp_alerts: []}
-      - alertname: AssentServiceSplit
-        eval_time: 1m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: service_split, severity: critical, service: bank}
-            exp_annotations:
-              summary: "The instances of bank write to different database servers"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentservicesplit
-      - {alertname: AssentServiceSplit, eval_time: 2m, exp_alerts: []}
-
-  - name: an operation is disabled
-    interval: 1m
-    input_series:
-      - {series: 'assent_service_disabled_operations{cluster="a", instance="a1", service="bank"}', values: 1x1 0}
-      - {series: 'assent_service_disabled_operations{cluster="b", instance="b1", service="bank"}', values: 0x2}
-    alert_rule_test:
-      - {alertname: AssentOperationDisabled, eval_time: 0m, exp_alerts: []}
-      - alertname: AssentOperationDisabled
-        eval_time: 1m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: operation_disabled, severity: warning, service: bank}
-            exp_annotations:
-              summary: "bank has disabled an operation"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoperationdisabled
-      - {alertname: AssentOperationDisabled, eval_time: 2m, exp_alerts: []}
-
-  - name: an operation is unsafe
-    interval: 1m
-    input_series:
-      - {series: 'assent_service_unsafe_operations{cluster="a", instance="a1", service="bank"}', values: 1x1 0}
-      - {series: 'assent_service_unsafe_operations{cluster="b", instance="b1", service="bank"}', values: 0x2}
-    alert_rule_test:
-      - {alertname: AssentOperationUnsafe, eval_time: 0m, exp_alerts: []}
-      - alertname: AssentOperationUnsafe
-        eval_time: 1m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: operation_unsafe, severity: warning, service: bank}
-            exp_annotations:
-              summary: "bank has an operation that can lose data"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoperationunsafe
-      - {alertname: AssentOperationUnsafe, eval_time: 2m, exp_alerts: []}
-
-  - name: an operation is exposed
-    interval: 1m
-    input_series:
-      - {series: 'assent_service_exposed_operations{cluster="a", instance="a1", service="bank"}', values: 1x1 0}
-    alert_rule_test:
-      - alertname: AssentOperationExposed
-        eval_time: 1m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: operation_exposed, severity: info, service: bank}
-            exp_annotations:
-              summary: "bank has an operation that its database does not fully protect"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoperationexposed
-      - {alertname: AssentOperationExposed, eval_time: 2m, exp_alerts: []}
-
-  - name: a row was disturbed
-    interval: 1m
-    input_series:
-      - {series: 'assent_service_disturbed_transactions{cluster="a", instance="a1", service="bank"}', values: 1x1 0}
-    alert_rule_test:
-      - alertname: AssentRowDisturbed
-        eval_time: 1m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: row_disturbed, severity: warning, service: bank}
-            exp_annotations:
-              summary: "Another writer has changed an undecided row at bank"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentrowdisturbed
-      - {alertname: AssentRowDisturbed, eval_time: 2m, exp_alerts: []}
-
-  - name: a hold is overdue
-    interval: 1m
-    input_series:
-      - {series: 'assent_service_overdue_hold_columns{cluster="a", instance="a1", service="bank"}', values: 1x1 0}
-    alert_rule_test:
-      - alertname: AssentHoldOverdue
-        eval_time: 1m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: hold_overdue, severity: warning, service: bank}
-            exp_annotations:
-              summary: "bank has expired holds that have not been returned"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentholdoverdue
-      - {alertname: AssentHoldOverdue, eval_time: 2m, exp_alerts: []}
-
-  - name: a held row is missing
-    interval: 1m
-    input_series:
-      - {series: 'assent_service_rowless_hold_columns{cluster="a", instance="a1", service="bank"}', values: 1x1 0}
-    alert_rule_test:
-      - alertname: AssentHoldRowMissing
-        eval_time: 1m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: hold_row_missing, severity: info, service: bank}
-            exp_annotations:
-              summary: "bank has expired holds whose rows are missing"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentholdrowmissing
-      - {alertname: AssentHoldRowMissing, eval_time: 2m, exp_alerts: []}
-
-  - name: an instance fails
-    interval: 1m
-    input_series:
-      - {series: 'assent_service_failing_instance_seconds{cluster="a", instance="a1", service="bank"}', values: 180x5 0}
-      - {series: 'assent_service_failing_instance_seconds{cluster="b", instance="b1", service="bank"}', values: 179x6}
-    alert_rule_test:
-      - {alertname: AssentInstanceFailing, eval_time: 4m, exp_alerts: []}
-      - alertname: AssentInstanceFailing
-        eval_time: 5m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: instance_failing, severity: warning, service: bank}
-            exp_annotations:
-              summary: "An instance of bank keeps failing"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentinstancefailing
-      - {alertname: AssentInstanceFailing, eval_time: 6m, exp_alerts: []}
-
-  - name: a check keeps failing
-    interval: 1m
-    input_series:
-      - {series: 'assent_service_failing_check_seconds{cluster="a", instance="a1", service="bank"}', values: 20+60x5 0}
-      - {series: 'assent_service_failing_check_seconds{cluster="b", instance="b1", service="bank"}', values: 5x6}
-    alert_rule_test:
-      - {alertname: AssentCheckFailing, eval_time: 4m, exp_alerts: []}
-      - alertname: AssentCheckFailing
-        eval_time: 5m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: check_failing, severity: warning, service: bank}
-            exp_annotations:
-              summary: "A check at bank keeps failing"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcheckfailing
-      - {alertname: AssentCheckFailing, eval_time: 6m, exp_alerts: []}
-
-  - name: a clean-up is held
-    interval: 1m
-    input_series:
-      - {series: 'assent_service_cleanup_held_records{cluster="a", instance="a1", service="bank"}', values: 300000x15 0}
-      - {series: 'assent_service_cleanup_held_records{cluster="a", instance="a2", service="bank"}', values: 300000x16}
-      - {series: 'assent_service_cleanup_held_records{cluster="b", instance="b1", service="bank"}', values: 300000x16}
-    alert_rule_test:
-      - {alertname: AssentCleanupHeld, eval_time: 14m, exp_alerts: []}
-      - alertname: AssentCleanupHeld
-        eval_time: 15m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: cleanup_held, severity: warning, service: bank}
-            exp_annotations:
-              summary: "An old transaction or a pause keeps bank from deleting its records"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcleanupheld
-      - {alertname: AssentCleanupHeld, eval_time: 16m, exp_alerts: []}
-
-  - name: checks starve behind a pooler
-    interval: 1m
-    input_series:
-      - {series: 'assent_service_checks_starved{cluster="a", instance="a1", service="shop"}', values: 1x1 0}
-      - {series: 'assent_service_checks_starved{cluster="b", instance="b1", service="shop"}', values: 0x2}
-    alert_rule_test:
-      - alertname: AssentCheckStarved
-        eval_time: 1m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: check_starved, severity: warning, service: shop}
-            exp_annotations:
-              summary: "The checks of shop wait for a connection from a pooler"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcheckstarved
-      - {alertname: AssentCheckStarved, eval_time: 2m, exp_alerts: []}
-
-  - name: local commits are off at an agent
-    interval: 1m
-    input_series:
-      - {series: 'assent_local_commits_off_instances{cluster="a", instance="a1", service="shop"}', values: 1x2 stale}
-    alert_rule_test:
-      - alertname: AssentLocalCommitsOff
-        eval_time: 2m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: local_commits_off, severity: warning, service: shop}
-            exp_annotations:
-              summary: "An agent of shop cannot check local commits"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentlocalcommitsoff
-      - {alertname: AssentLocalCommitsOff, eval_time: 4m, exp_alerts: []}
-
-  - name: the pools of agents exceed their server's limit
-    interval: 1m
-    input_series:
-      - {series: 'assent_pools_excess_connections{cluster="a", instance="a1", service="shop"}', values: 28x11 stale}
-    alert_rule_test:
-      - {alertname: AssentPoolsOversized, eval_time: 5m, exp_alerts: []}
-      - alertname: AssentPoolsOversized
-        eval_time: 11m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: pools_oversized, severity: info, service: shop}
-            exp_annotations:
-              summary: "The agents at the database server of shop may open more connections than it accepts"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentpoolsoversized
-      - {alertname: AssentPoolsOversized, eval_time: 13m, exp_alerts: []}
-
-  - name: a voter could not call a service
-    interval: 1m
-    input_series:
-      - {series: 'assent_member_cannot_call{cluster="a", instance="a1", node="n2"}', values: 1x2 stale}
-    alert_rule_test:
-      - alertname: AssentNodeCannotCall
-        eval_time: 2m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: node_cannot_call, severity: warning, node: n2}
-            exp_annotations:
-              summary: "Node n2 could not call some services as a leader"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentnodecannotcall
-      - {alertname: AssentNodeCannotCall, eval_time: 4m, exp_alerts: []}
-
-  - name: a clean-up keeps failing
-    interval: 1m
-    input_series:
-      - {series: 'assent_service_cleanup_failing_seconds{cluster="a", instance="a1", service="shop"}', values: 600+60x16 0}
-      - {series: 'assent_service_cleanup_failing_seconds{cluster="b", instance="b1", service="shop"}', values: 599x17}
-    alert_rule_test:
-      - {alertname: AssentCleanupFailing, eval_time: 14m, exp_alerts: []}
-      - alertname: AssentCleanupFailing
-        eval_time: 16m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: cleanup_failing, severity: warning, service: shop}
-            exp_annotations:
-              summary: "shop cannot delete old records"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcleanupfailing
-      - {alertname: AssentCleanupFailing, eval_time: 17m, exp_alerts: []}
-
-  - name: the clean-up of a broker's agent keeps failing
-    interval: 1m
-    input_series:
-      - {series: 'assent_agent_cleanup_failing_seconds{cluster="a", instance="k1", service="events"}', values: 600+60x16}
-      - {series: 'assent_agent_published_messages_total{cluster="a", instance="k1", service="events"}', values: 0x16}
-      - {series: 'assent_agent_cleanup_failing_seconds{cluster="a", instance="p1", service="shop"}', values: 600+60x16}
-    alert_rule_test:
-      - alertname: AssentCleanupFailing
-        eval_time: 16m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: cleanup_failing, severity: warning, service: events}
-            exp_annotations:
-              summary: "events cannot delete old records"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcleanupfailing
-
-  - name: an agent cannot start
-    interval: 1m
-    input_series:
-      - {series: 'assent_node_agent_down_seconds{cluster="a", instance="a1", service="bank"}', values: 20+60x1 0}
-      - {series: 'assent_node_agent_down_seconds{cluster="b", instance="b1", service="bank"}', values: 5x2}
-    alert_rule_test:
-      - {alertname: AssentAgentDown, eval_time: 0m, exp_alerts: []}
-      - alertname: AssentAgentDown
-        eval_time: 1m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: agent_down, severity: warning, service: bank}
-            exp_annotations:
-              summary: "An agent of bank inside a node cannot start"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentagentdown
-      - {alertname: AssentAgentDown, eval_time: 2m, exp_alerts: []}
-
-  - name: operations stay pending
-    interval: 1m
-    input_series:
-      - {series: 'assent_service_operations_pending{cluster="a", instance="a1", service="bank"}', values: 1x15 0}
-      - {series: 'assent_service_operations_pending{cluster="b", instance="b1", service="bank"}', values: 0x16}
-    alert_rule_test:
-      - {alertname: AssentOperationsPending, eval_time: 14m, exp_alerts: []}
-      - alertname: AssentOperationsPending
-        eval_time: 15m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: operations_pending, severity: warning, service: bank}
-            exp_annotations:
-              summary: "The new operations of bank have not taken full effect"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoperationspending
-      - {alertname: AssentOperationsPending, eval_time: 16m, exp_alerts: []}
-
-  - name: a paused cluster
-    interval: 1m
-    input_series:
-      - {series: 'assent_shards_held{cluster="a", instance="a1"}', values: 0 4 0}
-      - {series: 'assent_shards_held{cluster="b", instance="b1"}', values: 0x2}
-    alert_rule_test:
-      - {alertname: AssentClusterHeld, eval_time: 0m, exp_alerts: []}
-      - alertname: AssentClusterHeld
-        eval_time: 1m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: cluster_held, severity: critical}
-            exp_annotations:
-              summary: "The restored cluster is paused and accepts no transactions"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentclusterheld
-      - {alertname: AssentClusterHeld, eval_time: 2m, exp_alerts: []}
-
-  - name: restored transactions raise their own alert only
-    interval: 1m
-    input_series:
-      - {series: 'assent_hazards_restored{cluster="a", instance="a1"}', values: 0 3 0}
-      - {series: 'assent_hazards_open{cluster="a", instance="a1"}', values: 0 3 0}
-      - {series: 'assent_hazards_settled_as_decided{cluster="a", instance="a1"}', values: 0x2}
-      - {series: 'assent_hazards_restored{cluster="b", instance="b1"}', values: 0x2}
-    alert_rule_test:
-      - {alertname: AssentRestoredUnresolved, eval_time: 0m, exp_alerts: []}
-      - alertname: AssentRestoredUnresolved
-        eval_time: 1m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: restored, severity: critical}
-            exp_annotations:
-              summary: "The old cluster may have ended restored transactions differently"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentrestoredunresolved
-      - {alertname: AssentRestoredUnresolved, eval_time: 2m, exp_alerts: []}
-      - {alertname: AssentHazardOpen, eval_time: 1m, exp_alerts: []}
-
-  - name: a shard that needs one zone, unless the cluster has no other
-    interval: 1m
-    input_series:
-      - {series: 'assent_shards_needing_one_zone{cluster="a", instance="a1"}', values: 2x15 0}
-      - {series: 'assent_zones{cluster="a", instance="a1"}', values: 2x16}
-      - {series: 'assent_shards_needing_one_zone{cluster="b", instance="b1"}', values: 2x16}
-      - {series: 'assent_zones{cluster="b", instance="b1"}', values: 1x16}
-    alert_rule_test:
-      - {alertname: AssentZoneHoldsQuorum, eval_time: 14m, exp_alerts: []}
-      - alertname: AssentZoneHoldsQuorum
-        eval_time: 15m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: zone_holds_quorum, severity: warning}
-            exp_annotations:
-              summary: "The loss of one zone would stop 2 of the shards"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentzoneholdsquorum
-      - {alertname: AssentZoneHoldsQuorum, eval_time: 16m, exp_alerts: []}
-
-  - name: zone settings that still differ after a rolling restart
-    interval: 1m
-    input_series:
-      - {series: 'assent_zone_settings_wrong{cluster="a", instance="a1"}', values: 1x30 0}
-      - {series: 'assent_zone_settings_wrong{cluster="b", instance="b1"}', values: 1x20 0x10}
-    alert_rule_test:
-      - {alertname: AssentZoneSettings, eval_time: 29m, exp_alerts: []}
-      - alertname: AssentZoneSettings
-        eval_time: 30m
-        exp_alerts:
-          - exp_labels: {cluster: a, finding: zone_settings, severity: warning}
-            exp_annotations:
-              summary: "The nodes' --zone or --leader-zones do not match"
-              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentzonesettings
-      - {alertname: AssentZoneSettings, eval_time: 31m, exp_alerts: []}
 
   - name: an exposed file
     interval: 1m

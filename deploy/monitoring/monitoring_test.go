@@ -4,6 +4,7 @@
 package monitoring
 
 import (
+	"bytes"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -38,7 +39,7 @@ func TestSampleConfigsAreValid(t *testing.T) {
 // TestFindingsAlertsAndRunbookSectionsMatch: the kinds of findings, the alerts and the sections of the runbook are the same.
 func TestFindingsAlertsAndRunbookSectionsMatch(t *testing.T) {
 	var alerts, sections []string
-	for _, r := range rules(t) {
+	for _, r := range rules(t, read(t, "alerts.yaml")) {
 		alerts = append(alerts, r.Alert)
 		kind := findings.Kind(r.Labels["finding"])
 		if kind.Alert() != r.Alert || kind.Runbook() != r.Annotations["runbook_url"] {
@@ -50,19 +51,17 @@ func TestFindingsAlertsAndRunbookSectionsMatch(t *testing.T) {
 	}
 	var want []string
 	for _, kind := range findings.Kinds() {
-		if kind != findings.Incomplete {
-			want = append(want, kind.Alert())
-		}
+		want = append(want, kind.Alert())
 	}
 	slices.Sort(want)
-	for file, got := range map[string][]string{"alerts.yaml": slices.Compact(alerts), "runbook.md": sections} {
+	for file, got := range map[string][]string{"alerts.yaml": slices.Compact(slices.Sorted(slices.Values(alerts))), "runbook.md": sections} {
 		if slices.Sort(got); !slices.Equal(got, want) {
 			t.Errorf("%s has\n%v\nthe findings are\n%v", file, got, want)
 		}
 	}
 }
 
-func TestEveryRuleFiresAndStaysQuiet(t *testing.T) {
+func TestEveryHandWrittenRuleFiresAndStaysQuiet(t *testing.T) {
 	var file struct {
 		Tests []struct {
 			Cases []struct {
@@ -85,7 +84,8 @@ func TestEveryRuleFiresAndStaysQuiet(t *testing.T) {
 			}
 		}
 	}
-	for _, r := range rules(t) {
+	byHand, _, _ := bytes.Cut(read(t, "alerts.yaml"), []byte("# The rules below are generated"))
+	for _, r := range rules(t, byHand) {
 		for _, state := range []string{"quiet", r.Labels["severity"]} {
 			if !slices.Contains(tested[r.Alert], state) {
 				t.Errorf("alerts_test.yaml has no case in which %s is %s", r.Alert, state)
@@ -99,14 +99,17 @@ type rule struct {
 	Labels, Annotations map[string]string
 }
 
-func rules(t *testing.T) (all []rule) {
+// rules returns the alerting rules in a text.
+func rules(t *testing.T, text []byte) (all []rule) {
 	t.Helper()
 	var file struct{ Groups []struct{ Rules []rule } }
-	decode(t, "alerts.yaml", &file)
+	if err := yaml.Unmarshal(text, &file); err != nil {
+		t.Fatal(err)
+	}
 	for _, g := range file.Groups {
 		all = append(all, g.Rules...)
 	}
-	return all
+	return slices.DeleteFunc(all, func(r rule) bool { return r.Alert == "" })
 }
 
 func decode(t *testing.T, file string, into any) {

@@ -30,14 +30,7 @@ func (m *Node) startHistory(cluster string, incarnation uint64) {
 var (
 	descHistoryBytes   = prometheus.NewDesc("assent_history_bytes", "Disk space used by this node's history.", nil, nil)
 	descHistoryRecords = prometheus.NewDesc("assent_history_records", "Transactions in this node's history.", nil, nil)
-	descHistoryMissing = prometheus.NewDesc("assent_history_missing_records", "Transactions in the gaps of this node's history.", nil, nil)
-	descHistoryFailed  = prometheus.NewDesc("assent_history_failed",
-		"1 while this node cannot write its history, or keeps a damaged file of it.", nil, nil)
-	descHistoryOldest = prometheus.NewDesc("assent_history_oldest_timestamp_seconds",
-		"Unix time at which the oldest record was archived; 0 if there is none.", nil, nil)
-	descHistoryTrimmed = prometheus.NewDesc("assent_history_trimmed_timestamp_seconds",
-		"Unix time at which records were last deleted for lack of space; 0 if none were since the start.", nil, nil)
-	descHistoryStored = prometheus.NewDesc("assent_history_stored_total",
+	descHistoryStored  = prometheus.NewDesc("assent_history_stored_total",
 		"Records added to the history, from this node's log or from a peer.", []string{"source"}, nil)
 	descHistoryDropped = prometheus.NewDesc("assent_history_dropped_total", "Records of this node's log that could not be archived.", nil, nil)
 	descHistoryDamaged = prometheus.NewDesc("assent_history_damaged_files_total",
@@ -49,17 +42,9 @@ var (
 		"Idempotency keys: expected in one period at the recent rate, and the capacity of this node.", []string{"kind"}, nil)
 	descKeysMinFree = prometheus.NewDesc("assent_idempotency_min_free_bytes",
 		"Free disk space below which this node has no room for new idempotency keys; absent unless keys are in use.", nil, nil)
-	descKeysFull = prometheus.NewDesc("assent_idempotency_full",
-		"1 while this node has no room for new idempotency keys, or lacks keys that it has dropped for room.", nil, nil)
-	descKeysLost = prometheus.NewDesc("assent_idempotency_lost",
-		"1 while this node rejects unknown idempotency keys, because keys were lost.", nil, nil)
-	descKeyFilters = prometheus.NewDesc("assent_idempotency_filter_bytes",
-		"Memory for the filters of idempotency keys: used, and needed for fast lookups.", []string{"kind"}, nil)
 
 	historyDescs = []*prometheus.Desc{
-		descHistoryBytes, descHistoryRecords, descHistoryMissing, descHistoryFailed, descHistoryOldest, descHistoryTrimmed,
-		descHistoryStored, descHistoryDropped, descHistoryDamaged, descKeysKept, descKeys, descKeysFull, descKeysLost, descKeyFilters,
-		descKeysMinFree,
+		descHistoryBytes, descHistoryRecords, descHistoryStored, descHistoryDropped, descHistoryDamaged, descKeysKept, descKeys, descKeysMinFree,
 	}
 )
 
@@ -71,40 +56,18 @@ func collectKeys(ch chan<- prometheus.Metric, a *wire.Archive) {
 	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
 	}
-	var full, lost float64
-	if a.Keys.Full != "" || a.Keys.Dropped {
-		full = 1
-	}
-	if !a.Keys.RejectedUntil.IsZero() {
-		lost = 1
-	}
 	gauge(descKeysKept, min(max(time.Since(a.KeysKnownSince), 0), max(a.MaxAge, a.Keys.Period)).Seconds())
 	gauge(descKeys, float64(a.Keys.Expected), "expected")
 	gauge(descKeys, float64(a.Keys.Capacity), "capacity")
 	gauge(descKeysMinFree, float64(a.Keys.MinFree))
-	gauge(descKeysFull, full)
-	gauge(descKeysLost, lost)
 }
 
 func collectHistory(ch chan<- prometheus.Metric, a *wire.Archive, counts history.Counts) {
-	var missing, failed uint64
-	for _, g := range a.Gaps {
-		missing += g.Records
-	}
-	if a.Failure != "" || a.Damaged != "" {
-		failed = 1
-	}
 	send := func(d *prometheus.Desc, kind prometheus.ValueType, v uint64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, kind, float64(v), labels...)
 	}
 	send(descHistoryBytes, prometheus.GaugeValue, a.Bytes)
 	send(descHistoryRecords, prometheus.GaugeValue, a.Records)
-	send(descHistoryMissing, prometheus.GaugeValue, missing)
-	send(descHistoryFailed, prometheus.GaugeValue, failed)
-	send(descHistoryOldest, prometheus.GaugeValue, uint64(max(a.Oldest.Unix(), 0)))
-	send(descHistoryTrimmed, prometheus.GaugeValue, uint64(max(a.Trimmed.Unix(), 0)))
-	ch <- prometheus.MustNewConstMetric(descKeyFilters, prometheus.GaugeValue, float64(a.FilterBytes), "used")
-	ch <- prometheus.MustNewConstMetric(descKeyFilters, prometheus.GaugeValue, float64(a.FilterBytesNeeded), "needed")
 	send(descHistoryStored, prometheus.CounterValue, counts.Written, "log")
 	send(descHistoryStored, prometheus.CounterValue, counts.Fetched, "peer")
 	send(descHistoryDropped, prometheus.CounterValue, counts.Dropped)

@@ -1,13 +1,9 @@
 package node
 
 import (
-	"strings"
-	"time"
-
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/assent-tx/assent/internal/node/rm/remote"
-	"github.com/assent-tx/assent/internal/protocol/problem"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -17,20 +13,8 @@ type collector struct{ m *Node }
 var (
 	descShards     = prometheus.NewDesc("assent_shards", "Number of shards in the cluster.", nil, nil)
 	descLeaderless = prometheus.NewDesc("assent_shards_without_leader", "Shards with no leader known to this node.", nil, nil)
-	descDiverged   = prometheus.NewDesc("assent_member_diverged",
-		"1 for a member whose state has contradicted a logged hash, until it is removed. Reported by every node.", []string{"node"}, nil)
-	descDisputed = prometheus.NewDesc("assent_shards_disputed",
+	descDisputed   = prometheus.NewDesc("assent_shards_disputed",
 		"Shards that this node leads, and whose voters have different states without a majority.", nil, nil)
-	descImpaired = prometheus.NewDesc("assent_node_impaired",
-		"1 if this node cannot connect to a service that others reach, or they cannot connect to it.", nil, nil)
-	descCannotCall = prometheus.NewDesc("assent_member_cannot_call",
-		"1 for a voter that is meant to lead, but could not call some service. Only the leader of shard 0 reports it.", []string{"node"}, nil)
-	descLocalCommitsOff = prometheus.NewDesc("assent_local_commits_off_instances",
-		"Agents that cannot check local commits, although their database has had some. Only the leader of shard 0 counts them.",
-		[]string{"service"}, nil)
-	descPoolExcess = prometheus.NewDesc("assent_pools_excess_connections",
-		"By how much the pools of SQL agents exceed their server's max_connections. The label is the server's first service. "+
-			"Only the leader of shard 0 reports it.", []string{"service"}, nil)
 	descVoterLag = prometheus.NewDesc("assent_voter_lag_seconds",
 		"How far a lagging voter is behind, in its worst shard; else 0.", []string{"node"}, nil)
 	descBackup = prometheus.NewDesc("assent_backup_timestamp_seconds",
@@ -43,8 +27,6 @@ var (
 		"Free space below which new transactions are rejected (--min-free-space).", nil, nil)
 	descDirectoryGone = prometheus.NewDesc("assent_data_directory_gone",
 		"1 if this node has stopped its replicas because its data directory was deleted, moved or replaced.", nil, nil)
-	descAgentDown = prometheus.NewDesc("assent_node_agent_down_seconds",
-		"How long an agent inside this node has been unable to start. Absent while it runs.", []string{"service"}, nil)
 	descQueueLimit = prometheus.NewDesc("assent_lock_queue_limit",
 		"Maximum number of transactions that may wait for one key (--max-key-waiters).", nil, nil)
 )
@@ -65,14 +47,12 @@ func countBatches(registry *prometheus.Registry, calls *remote.Transport) {
 // Describe implements prometheus.Collector.
 func (collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
-		descShards, descLeaderless, descDiverged, descDisputed, descImpaired, descBackup, descUnprotected,
-		descDiskSize, descDiskFree, descDiskMinFree, descDirectoryGone, descAgentDown, descQueueLimit, descCannotCall, descLocalCommitsOff,
-		descPoolExcess,
+		descShards, descLeaderless, descDisputed, descBackup, descUnprotected,
+		descDiskSize, descDiskFree, descDiskMinFree, descDirectoryGone, descQueueLimit,
 	} {
 		ch <- d
 	}
 	describeMemory(ch)
-	describeZones(ch)
 	describeClock(ch)
 	for _, d := range historyDescs {
 		ch <- d
@@ -85,7 +65,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
 	}
-	var unprotected, leaderless, impaired, gone, disputed float64
+	var unprotected, leaderless, gone, disputed float64
 	if p := c.m.cfg.Protection; p == wire.ProtectionNone || p == wire.ProtectionUpgrading {
 		unprotected = 1
 	}
@@ -99,10 +79,6 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 			leaderless++
 		}
 	}
-	if v.Impairment != nil {
-		impaired = 1
-	}
-	gauge(descImpaired, impaired)
 	if v.DirectoryGone {
 		gone = 1
 	}
@@ -117,22 +93,10 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 		}
 	}
 	gauge(descDisputed, disputed)
-	for _, name := range c.m.DivergedNodes() {
-		gauge(descDiverged, 1, name)
-	}
 	for name, lag := range c.m.VoterLags() { // order does not matter: the registry sorts the series
 		gauge(descVoterLag, lag.Seconds(), name)
 	}
-	down := map[string]time.Duration{} // a service may have several agents here, but only one series
-	for _, a := range v.AgentsDown {
-		down[a.Service] = max(down[a.Service], time.Since(a.Since))
-	}
-	for service, d := range down { // order does not matter: the registry sorts the series
-		gauge(descAgentDown, d.Seconds(), service)
-	}
-	collectLatentFaults(ch, &v)
 	collectMemory(ch, v.Memory)
-	c.collectZones(ch)
 	collectClock(ch, &v)
 	collectKeys(ch, v.History)
 	if c.m.history != nil {
@@ -142,26 +106,5 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 		gauge(descDiskSize, float64(v.Disk.Size))
 		gauge(descDiskFree, float64(v.Disk.Free))
 		gauge(descDiskMinFree, float64(v.Disk.MinFree))
-	}
-}
-
-// collectLatentFaults exports what the next failover or burst would meet.
-func collectLatentFaults(ch chan<- prometheus.Metric, v *wire.Vitals) {
-	reported := map[string]bool{}
-	for _, o := range v.Obstacles {
-		if name, _, _ := strings.Cut(o.Member, "@"); !o.Standby && !reported[name] {
-			reported[name] = true
-			ch <- prometheus.MustNewConstMetric(descCannotCall, prometheus.GaugeValue, 1, name)
-		}
-	}
-	for _, off := range problem.OfKind(v.Problems, problem.LocalCommitsOff) {
-		ch <- prometheus.MustNewConstMetric(descLocalCommitsOff, prometheus.GaugeValue, float64(off.Count), off.Service)
-	}
-	excess := map[string]int{} // during a failover, one service may be the first at two servers
-	for _, p := range v.OversizedPools {
-		excess[p.Services[0]] = p.Connections - p.Limit
-	}
-	for service, connections := range excess {
-		ch <- prometheus.MustNewConstMetric(descPoolExcess, prometheus.GaugeValue, float64(connections), service)
 	}
 }

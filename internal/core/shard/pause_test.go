@@ -37,7 +37,7 @@ func TestRestoredSagaIsAHazard(t *testing.T) {
 		}
 		p := start().do("answer t1 1 done").shows("COMMIT t1")
 		p.lacks("call do t1/2")
-		if got := p.txn(1); p.sh.State().Restored() != 1 || got.Branches[0].Ops == nil || got.Branches[0].Action.Result == nil {
+		if got := p.txn(1); p.sh.State().Hazards() != 1 || !got.Restored || got.Branches[0].Ops == nil || got.Branches[0].Action.Result == nil {
 			t.Errorf("it must be listed with its payloads and results:\n%s", p.sh)
 		}
 		p.do("crash snapshot; lead; resolve t1 run").shows("call do t1/2")

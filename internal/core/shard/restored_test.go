@@ -12,7 +12,7 @@ import (
 func (p play) wantHazard() {
 	p.t.Helper()
 	got := p.do("after 100; crash snapshot; lead").txn(1)
-	if got.Status != txn.Aborted || got.ReportedStatus() != txn.Aborting || p.sh.State().Restored() != 1 {
+	if got.Status != txn.Aborted || got.ReportedStatus() != txn.Aborting || p.sh.State().Hazards() != 1 || !got.Restored {
 		p.t.Fatalf("want an ended hazard that is reported as aborting:\n%s", p.sh)
 	}
 	for i := range got.Branches {

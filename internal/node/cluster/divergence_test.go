@@ -14,6 +14,7 @@ import (
 	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/node/cluster"
 	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/node/findings"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/test/support/metrictest"
@@ -68,7 +69,7 @@ func (w *world) awaitSetAside(faulty *machine, peers ...*machine) {
 	for _, m := range peers {
 		w.await(m.name+" reports the divergence", func() bool {
 			vitals, err := m.Vitals(canceled)
-			return err == nil && slices.ContainsFunc(vitals, isKnown) && metrictest.ValueOrZero(m.t, m.registry, "assent_member_diverged") == 1
+			return err == nil && slices.ContainsFunc(vitals, isKnown) && m.exported(findings.NodeDiverged) == 1
 		})
 	}
 }
@@ -102,14 +103,15 @@ func TestReplicaThatIsSetAsideVotesButNeverLeads(t *testing.T) {
 
 	faulty.stop()
 	third.stop()
-	if w.restart(at); !at.vitalsOf(faulty).Diverged || metrictest.ValueOrZero(t, at.registry, "assent_member_diverged") != 1 {
-		t.Errorf("after a restart: %q", at.DivergedNodes())
+	if w.restart(at); !at.vitalsOf(faulty).Diverged {
+		t.Error("a restart has lost the divergence")
 	}
+	w.await("the divergence is exported without a quorum", func() bool { return at.exported(findings.NodeDiverged) == 1 })
 	w.restart(third)
 	if _, err := repeated(t, func(ctx context.Context) (wire.Cluster, error) { return at.RemoveMember(ctx, faulty.name) }); err != nil {
 		t.Fatal(err)
 	}
-	w.await("the removal clears the gauge", func() bool { return metrictest.ValueOrZero(t, at.registry, "assent_member_diverged") == 0 })
+	w.await("the removal clears the gauge", func() bool { return at.exported(findings.NodeDiverged) == 0 })
 }
 
 func TestNodeWithADivergedRegistryLeadsNoShard(t *testing.T) {

@@ -26,11 +26,9 @@ func (m *machine) finds(kind findings.Kind, text string) bool {
 }
 
 // gauge returns the highest value of a gauge among the nodes.
-func (w *world) gauge(name string) (highest float64) {
-	for _, m := range w.members {
-		highest = max(highest, metrictest.ValueOrZero(w.t, m.registry, name))
-	}
-	return highest
+// exported returns how many findings of a kind the node's metrics have.
+func (m *machine) exported(kind findings.Kind) float64 {
+	return metrictest.ValueOrZero(m.t, m.registry, "assent_finding", `kind="`+string(kind)+`"`)
 }
 
 // This test takes ten seconds, because a shorter series of conflicts is only a burst.
@@ -54,7 +52,7 @@ func TestEveryNodeReportsConflictsUntilTransactionsSucceed(t *testing.T) {
 		op := wire.Operation{Service: "a", Payload: []byte(`1`), Locks: []wire.DeclaredLock{{Key: "x"}}}
 		_, _ = at.Submit(t.Context(), wire.Submission{ID: driver.NewID().String(), Operations: []wire.Operation{op}})
 	}
-	w.await("the gauge is 1", func() bool { submit(); return w.gauge("assent_service_calls_conflicting") == 1 })
+	w.await("the gauge is 1", func() bool { submit(); return at.exported(findings.CallsConflicting) == 1 })
 	for _, m := range w.members {
 		w.await(m.name+" has the finding", func() bool { submit(); return m.finds(findings.CallsConflicting, "lock wait timeout") })
 	}
@@ -63,6 +61,6 @@ func TestEveryNodeReportsConflictsUntilTransactionsSucceed(t *testing.T) {
 		for range 10 {
 			submit()
 		}
-		return !at.finds(findings.CallsConflicting, "") && w.gauge("assent_service_calls_conflicting") == 0
+		return !at.finds(findings.CallsConflicting, "") && at.exported(findings.CallsConflicting) == 0
 	})
 }

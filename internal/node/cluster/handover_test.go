@@ -22,7 +22,6 @@ import (
 	"github.com/assent-tx/assent/internal/node/findings"
 	"github.com/assent-tx/assent/internal/node/replog"
 	"github.com/assent-tx/assent/internal/protocol/wire"
-	"github.com/assent-tx/assent/internal/test/support/metrictest"
 )
 
 // firewalled is a cluster whose nodes can be cut off from single services.
@@ -231,7 +230,7 @@ func TestLeaderCutOffFromAServiceHandsOverUntilItHeals(t *testing.T) {
 			f.awaitDelivery("mail")
 			for _, m := range cutOff {
 				f.await(m.name+" leads nothing", func() bool {
-					return len(f.led(m)) == 0 && metrictest.ValueOrZero(t, m.registry, "assent_node_impaired") == 1
+					return len(f.led(m)) == 0 && m.exported(findings.NodeImpaired) == 1
 				})
 			}
 			f.awaitImpaired(cutOff...)

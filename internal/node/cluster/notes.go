@@ -79,15 +79,3 @@ func (c *Cluster) mergeNotes(r *running, received notes) {
 		c.log.Warn("cannot save the notes on backups and diverged nodes for the next start", "error", err)
 	}
 }
-
-// DivergedNodes returns the sorted names of the members that have diverged.
-func (c *Cluster) DivergedNodes() (names []string) {
-	if r := c.running.Load(); r != nil {
-		for _, m := range c.allMembers(r) {
-			if slices.Contains(c.gossip.read().Diverged, m) {
-				names = append(names, nameOf(m))
-			}
-		}
-	}
-	return slices.Compact(names)
-}

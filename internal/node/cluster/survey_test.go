@@ -23,7 +23,6 @@ import (
 	"github.com/assent-tx/assent/internal/node/rm/remote"
 	"github.com/assent-tx/assent/internal/protocol/signature"
 	"github.com/assent-tx/assent/internal/protocol/wire"
-	"github.com/assent-tx/assent/internal/test/support/metrictest"
 )
 
 // demandingServer requires TLS, a client certificate and a signature.
@@ -113,7 +112,7 @@ func TestFollowerThatCouldNotCallAnIdleServiceIsReportedUntilRepaired(t *testing
 		current.Store(&mistake{follower, c.says[0], c.apply})
 		w.restart(follower)
 		w.awaitCannotCall(append(c.says, "warning "+follower.name)...)
-		w.await("the metric names one node", func() bool { return metrictest.ValueOrZero(t, w.leader(0).registry, "assent_member_cannot_call") == 1 })
+		w.await("the metric names one node", func() bool { return w.leader(0).exported(findings.NodeCannotCall) == 1 })
 	}
 	current.Store(&mistake{follower, "different, but harmless", func(*remote.Config) {}})
 	w.restart(follower)

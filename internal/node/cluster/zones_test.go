@@ -16,7 +16,6 @@ import (
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/node/findings"
 	"github.com/assent-tx/assent/internal/protocol/wire"
-	"github.com/assent-tx/assent/internal/test/support/metrictest"
 )
 
 // addZoned adds nodes whose zone is the first letter of their name.
@@ -82,7 +81,7 @@ func TestZonesThatAreSetLaterCorrectTheShards(t *testing.T) {
 		}
 	}
 	w.await("the risk is reported", func() bool {
-		return b1.hasFinding(findings.ZoneHoldsQuorum) && metrictest.ValueOrZero(t, b1.registry, "assent_shards_needing_one_zone") == 2
+		return b1.hasFinding(findings.ZoneHoldsQuorum) && b1.exported(findings.ZoneHoldsQuorum) == 1
 	})
 	if err := w.addZoned("c1", nil).start(0, nil, b1.peer); err != nil {
 		t.Fatal(err)

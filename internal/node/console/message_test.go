@@ -37,6 +37,18 @@ func (w *world) reachMetric(line string) {
 	})
 }
 
+// reachFindings waits until a complete diagnosis has exported n findings with the label.
+func (w *world) reachFindings(label string, n float64) {
+	w.t.Helper()
+	testkit.Await(w.t, "the findings with "+label, func() bool {
+		r, err := http.NewRequest("GET", w.URL()+"/metrics", nil)
+		testkit.NoError(w.t, err)
+		metrics := w.send(r).body
+		got, _ := testkit.LookupMetric(metrics, "assent_finding", label)
+		return got == n && testkit.Metric(w.t, metrics, "assent_findings_complete") == 1
+	})
+}
+
 func TestMessagesAreListedRetriedAndDropped(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
@@ -86,7 +98,7 @@ func TestMessagesAreListedRetriedAndDropped(t *testing.T) {
 	b.see("It is due in 2 days", "secret-payload")
 	b.confirm("paid")
 	w.reachBranch(delayed, 1, "dropped")
-	w.reachMetric(`assent_service_failing_message_seconds{service="mail"} 0`)
+	w.reachMetric(`assent_service_failing_messages{service="mail"} 0`)
 }
 
 func TestSettleFormsShowPayloadsOnlyWithReadData(t *testing.T) {
@@ -119,7 +131,7 @@ func TestALongStepIsNotAFailure(t *testing.T) {
 			t.Errorf("%s does not say %q:\n%s", page, want, body)
 		}
 	}
-	w.reachMetric(`assent_service_failing_seconds{cause="silent",service="video"} 0`)
+	w.reachFindings(`kind="service_silent"`, 0)
 }
 
 // loseResponseThenRefuse submits a step whose first attempt times out at a gateway, and whose retries are refused.

@@ -56,7 +56,7 @@ func TestHeldClusterIsReleasedAndRestoredTransactionsAreResolved(t *testing.T) {
 	plain, mailing := w.submit("preparing", step("pay")), w.submit("preparing", step("pay"), message("mail"))
 	w.restorePaused()
 	pay.answer("do", 200, `{}`)
-	w.reachMetric("assent_shards_held 1")
+	w.reachFindings(`kind="cluster_held"`, 1)
 
 	b := newTab(t)
 	b.arrive(w.console, "The cluster is paused after a restore", "2 transactions were undecided in the backup")
@@ -72,8 +72,8 @@ func TestHeldClusterIsReleasedAndRestoredTransactionsAreResolved(t *testing.T) {
 	w.wantAudit("release", "", "old one is off")
 	w.reach(plain, "committed")
 	w.reach(mailing, "committed")
-	w.reachMetric("assent_shards_held 0")
-	w.reachMetric("assent_hazards_restored 2")
+	w.reachFindings(`kind="cluster_held"`, 0)
+	w.reachFindings(`kind="restored"`, 1)
 
 	b.arrive(w.console+"transaction?id="+mailing, "Committed, but the old cluster may have ended it differently", "Held")
 	b.inspect("restored")
@@ -86,7 +86,7 @@ func TestHeldClusterIsReleasedAndRestoredTransactionsAreResolved(t *testing.T) {
 	b.confirm("compared")
 	b.see("You resolved 2 transactions", "Nothing needs attention")
 	w.reachBranch(mailing, 2, "done")
-	w.reachMetric("assent_hazards_restored 0")
+	w.reachFindings(`kind="restored"`, 0)
 }
 
 func TestOrphanIsShownAndSweptAgain(t *testing.T) {
@@ -102,14 +102,14 @@ func TestOrphanIsShownAndSweptAgain(t *testing.T) {
 	testkit.NoError(t, err)
 	_, err = w.Wake(t.Context(), "bank")
 	testkit.NoError(t, err)
-	w.reachMetric(`assent_service_orphans{service="bank"} 1`)
+	w.reachFindings(`kind="orphan"`, 1)
 
 	b := newTab(t)
 	b.arrive(w.console, "bank holds 1 prepared branch that Assent cannot finish", id+"/1 was prepared by another cluster")
 	b.inspect("orphan")
 	bank.answer("in-doubt", 200, `{"branches":[]}`)
 	b.use("Sweep now")
-	w.reachMetric(`assent_service_orphans{service="bank"} 0`)
+	w.reachFindings(`kind="orphan"`, 0)
 
 	moved := porttest.NewServer(t, http.NotFoundHandler())
 	defer moved.Close()

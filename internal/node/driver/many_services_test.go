@@ -3,7 +3,6 @@ package driver_test
 import (
 	"fmt"
 	"net/http"
-	"net/http/httptest"
 	"runtime"
 	"slices"
 	"sync"
@@ -103,7 +102,7 @@ func (o *observed) withServiceGauges() (metrics map[string]map[string]float64) {
 	o.t.Helper()
 	testkit.Await(o.t, "a service has gauges", func() bool {
 		metrics = o.byService()
-		return len(metrics["assent_service_failing_seconds"]) > 0
+		return len(metrics["assent_service_in_doubt"]) > 0
 	})
 	return metrics
 }
@@ -142,23 +141,9 @@ func TestMetricsOfManyServicesAreBoundedAndNameTheOneThatFails(t *testing.T) {
 	o.submit(wire.Submission{Operations: []wire.Operation{op(broken.name, "k")}, Wait: wire.WaitDecided})
 	testkit.Await(o.t, "the commit is retried", func() bool { return broken.count("commit") > 3 })
 	metrics = o.withServiceGauges()
-	for _, name := range []string{"service_failing_seconds", "service_waiting_branches", "service_in_doubt_age_seconds", "call_retries_total"} {
+	for _, name := range []string{"service_in_doubt", "service_in_doubt_age_seconds", "call_retries_total"} {
 		if metrics["assent_"+name][broken.name] == 0 {
-			t.Errorf("%s, which an alert needs, does not show the failing service", name)
+			t.Errorf("%s does not show the failing service", name)
 		}
-	}
-}
-
-func TestMetricsOfManyServicesNameTheOneWithAnUnsafeOperation(t *testing.T) {
-	o, f := startObserved(t, 1), newFake(t, "bank")
-	listing := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		fmt.Fprint(w, `{"branches":[],"unsafe_operations":{"debit":"it has no cancel"}}`)
-	}))
-	defer listing.Close()
-	o.register(f, func(spec *wire.ServiceSpec) { spec.InDoubtURL = listing.URL })
-	o.registerMany(f, 0, 1100)
-	testkit.Await(o.t, "the listing is read", func() bool { return len(o.driver.SweepReport().Problems) == 1 })
-	if got := o.withServiceGauges()["assent_service_unsafe_operations"][f.name]; got != 1 {
-		t.Errorf("%v unsafe operations, want 1", got)
 	}
 }

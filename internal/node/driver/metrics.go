@@ -264,11 +264,6 @@ var (
 		"Age of the oldest decision that is not acknowledged; 0 if there is none.", nil, nil)
 	descHazards = prometheus.NewDesc("assent_hazards_open",
 		"Unresolved transactions with a heuristic hazard or a branch that an operator settled.", nil, nil)
-	descSettled = prometheus.NewDesc("assent_hazards_settled_as_decided",
-		"Transactions in assent_hazards_open in which nothing contradicts the decision.", nil, nil)
-	descRestored = prometheus.NewDesc("assent_hazards_restored",
-		"Transactions in assent_hazards_open that were undecided in the backup that the cluster was restored from.", nil, nil)
-	descPaused      = prometheus.NewDesc("assent_shards_held", "Shards that were restored and have not been released.", nil, nil)
 	descOutboxTotal = prometheus.NewDesc("assent_posted_actions",
 		"After-commit actions that are pending, or whose transaction is undecided.", nil, nil)
 	descStuck = prometheus.NewDesc("assent_stuck_undos",
@@ -288,7 +283,7 @@ var (
 // Describe implements prometheus.Collector.
 func (*stateCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
-		descOpen, descDone, descDoubt, descAge, descHazards, descSettled, descRestored, descPaused, descOutboxTotal, descStuck,
+		descOpen, descDone, descDoubt, descAge, descHazards, descOutboxTotal, descStuck,
 		descAppends, descBytes, descFsyncs, descLocks, descWaiters, descQueue, descLeading, descMembers, descW,
 	} {
 		ch <- d
@@ -303,7 +298,7 @@ func (c *stateCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), scrapeTimeout)
 	defer cancel()
-	var open, done, doubt, hazards, settled, restored, paused, inOutbox, stuck, locks, waiters, queue, leading int
+	var open, done, doubt, hazards, inOutbox, stuck, locks, waiters, queue, leading int
 	var age, w float64
 	for _, r := range n.runners {
 		err := r.runAlways(ctx, func(sh *shard.Shard) {
@@ -311,11 +306,6 @@ func (c *stateCollector) Collect(ch chan<- prometheus.Metric) {
 			open += st.Live()
 			done += st.Ended()
 			hazards += st.Hazards()
-			settled += st.SettledAsDecided()
-			restored += st.Restored()
-			if st.Paused() {
-				paused++
-			}
 			inOutbox += st.TotalOutboxSize()
 			stuck += sh.StuckUndos()
 			locks += st.LockOwners()
@@ -363,9 +353,6 @@ func (c *stateCollector) Collect(ch chan<- prometheus.Metric) {
 	gauge(descDoubt, float64(doubt))
 	gauge(descAge, age)
 	gauge(descHazards, float64(hazards))
-	gauge(descSettled, float64(settled))
-	gauge(descRestored, float64(restored))
-	gauge(descPaused, float64(paused))
 	gauge(descOutboxTotal, float64(inOutbox))
 	gauge(descStuck, float64(stuck))
 	gauge(descLocks, float64(locks))

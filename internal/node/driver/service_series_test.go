@@ -54,14 +54,16 @@ func TestServiceWithAnEventReplacesOnlyAnIdleOne(t *testing.T) {
 }
 
 func TestCommonTroubleDoesNotHideARareOne(t *testing.T) {
-	service := func(name string, failing, owed, orphans float64) *serviceGauges {
-		return &serviceGauges{name: name, blocking: failing > 0 && owed > 0, readings: []reading{{value: failing}, {value: owed}, {value: orphans}}}
+	service := func(name string, gauge int, value float64) *serviceValues {
+		s := &serviceValues{name, make([]float64, len(serviceGauges))}
+		s.values[gauge] = value
+		return s
 	}
-	var all []*serviceGauges
+	var all []*serviceValues
 	for i := range maxShownServices {
-		all = append(all, service("abandoned"+strconv.Itoa(i), 86400, 0, 0), service("busy"+strconv.Itoa(i), 0, 50, 0))
+		all = append(all, service("abandoned"+strconv.Itoa(i), 0, 86400), service("busy"+strconv.Itoa(i), 1, 50))
 	}
-	rare := []*serviceGauges{service("down", 40, 1, 0), service("orphaned", 0, 0, 1), service("busiest", 0, 51, 0)}
+	rare := []*serviceValues{service("rare", 2, 1), service("busiest", 1, 51)}
 	shown := worstServices(slices.Concat(all, rare))
 	if len(shown) != maxShownServices {
 		t.Errorf("%d services are shown", len(shown))

@@ -34,7 +34,7 @@ func calm() *world {
 	w := &world{byState: map[string][]wire.Transaction{}}
 	w.a.Name, w.a.OpenTransactions = "a", 1
 	ids := []string{"n1@1", "n2@2", "n3@3"}
-	w.cluster.Shards = []wire.ShardReplicas{{Leader: ids[0], Voters: ids}}
+	w.cluster.Node, w.cluster.Shards = "n1", []wire.ShardReplicas{{Leader: ids[0], Voters: ids}}
 	for _, id := range ids {
 		w.cluster.Members = append(w.cluster.Members, wire.Member{ID: id, Name: id[:2], State: "up", Protection: wire.ProtectionLoopback})
 		w.vitals = append(w.vitals, wire.Vitals{Member: id, Name: id[:2], Responded: true, Started: time.Now(), Disk: wire.Disk{Size: 1 << 40, Free: 1 << 35, MinFree: 1 << 29}})
@@ -617,6 +617,34 @@ var cases = []struct {
 	}},
 	{"transactions give up on a branch", "warning branch_limit a", "at least 10 transactions", func(w *world) { w.a.Health.BranchLimit.GaveUp = 10 }},
 	{"longer queue first", "warning key_queue b, warning key_queue a", "for k of b", func(w *world) { w.queue("a", "k", "h", "t"); w.queue("b", "k", "h", "u", "v") }},
+	{"a signature has just been rejected", "warning service_refusing a", "", func(w *world) {
+		w.silent(time.Second)
+		w.a.Health.Cause = failure.SignatureRefused
+	}},
+	{"an idle service rejected the last calls", "notice service_refusing a", "no pending work", func(w *world) {
+		w.silent(day)
+		w.a.Health.Cause, w.a.Health.InDoubt, w.a.OpenTransactions = failure.SignatureRefused, 0, 0
+	}},
+	{"a message is a long job", "notice message_failing a", "202", func(w *world) {
+		w.failingMessages(messageFailureAge, "status 202")
+		w.a.Health.MessageCause = failure.InProgress
+	}},
+	{"no agent has the check", "critical check_failing a", "why local commits are off", func(w *world) {
+		w.a.Health.FailingChecks, w.a.Health.ChecksFailingSince = 1, ago(checkFailureAge)
+		w.has("active", "c", wire.Branch{Action: "check", When: "check", State: "acting"})
+		w.byState["active"][0].AwaitsLocalCommit = true
+	}},
+	{"a service is scaled to zero", "notice instance_failing a", "scaled to zero", func(w *world) {
+		w.a.OpenTransactions = 0
+		w.a.Instances = []wire.Instance{{Name: "pod-1", Health: wire.InstanceHealth{FailingSince: ago(time.Hour), Confirmed: true}}}
+	}},
+	{"the old cluster ended a transaction", "notice hazard", "had already ended", func(w *world) {
+		w.has("hazard", "h", wire.Branch{Settlement: &wire.Settlement{Reason: wire.EndedByOldClusterReason}})
+	}},
+	{"a drain keeps a zone crowded", "warning zone_holds_quorum", "undrain n4", func(w *world) {
+		w.inZones("a", "a", "b", "c")
+		w.cluster.Members[3].Draining = true
+	}},
 	{"unprotected", "warning unprotected", "n2 can be reached", func(w *world) { w.cluster.Members[1].Protection = wire.ProtectionNone }},
 	{"a list hangs", "critical service_silent a, warning incomplete", "on waits is incomplete", func(w *world) { w.silent(time.Hour); w.hangs = true }},
 	{"a node does not tell", "warning incomplete", "on vitals is incomplete", func(w *world) { w.vitals[1].Responded = false }},
@@ -624,9 +652,8 @@ var cases = []struct {
 }
 
 func TestEveryKindOfProblemYieldsAFindingWithAdvice(t *testing.T) {
-	covered := ""
+	covered := map[Brief]bool{}
 	for _, c := range cases {
-		covered += c.want + " "
 		t.Run(c.name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				w := calm()
@@ -634,6 +661,7 @@ func TestEveryKindOfProblemYieldsAFindingWithAdvice(t *testing.T) {
 				s := NewCache(w).Get()
 				var got []string
 				for _, f := range s.Findings {
+					covered[Brief{Kind: f.Kind, Severity: f.Severity}] = true
 					got = append(got, strings.TrimSpace(fmt.Sprintf("%s %s %s", f.Severity, f.Kind, f.Subject)))
 					if f.Cause == "" || f.Outlook == "" || len(f.Remedies) == 0 {
 						t.Errorf("it leaves the reader alone: %+v", f)
@@ -652,9 +680,11 @@ func TestEveryKindOfProblemYieldsAFindingWithAdvice(t *testing.T) {
 			})
 		})
 	}
-	for kind := range kinds {
-		if !strings.Contains(covered, " "+string(kind)+" ") {
-			t.Errorf("no case has %s", kind)
+	for kind, row := range kinds {
+		for _, severity := range bySeverity {
+			if _, listed := row.delays[severity]; listed != covered[Brief{Kind: kind, Severity: severity}] {
+				t.Errorf("%s %s must be in both the cases and the table of kinds, or in neither", severity, kind)
+			}
 		}
 	}
 }

@@ -109,6 +109,9 @@ type kindRow struct {
 	summary string // of the generated rules; %s stands for the subject
 }
 
+// kinds is the source of the generated rules in deploy/monitoring/alerts.yaml. After a change, run
+//
+//	scripts/go.sh test ./internal/node/findings -run Generated -rewrite
 var kinds = map[Kind]kindRow{
 	ServiceSilent: {
 		alert: "AssentServiceSilent", scope: aService, badge: "Failing",
@@ -349,7 +352,10 @@ var kinds = map[Kind]kindRow{
 		summary: "%s is used without keys, so its transactions run one at a time",
 	},
 	Unprotected: {alert: "AssentUnprotected", scope: theCluster, delays: delays{Warning: measured}},
-	Incomplete:  {scope: theCluster},
+	Incomplete: {
+		alert: "AssentFindingsIncomplete", scope: theCluster, delays: delays{Critical: 15 * time.Minute, Warning: 5 * time.Minute},
+		summary: "No node can check the whole cluster, so other alerts may be missing or outdated",
+	},
 }
 
 // Kinds returns all kinds, sorted by name.
@@ -362,9 +368,4 @@ func (k Kind) Alert() string { return kinds[k].alert }
 func (k Kind) Badge() string { return kinds[k].badge }
 
 // Runbook returns the URL of the documentation for this kind.
-func (k Kind) Runbook() string {
-	if k == Incomplete {
-		return docs + "reference/runbook.md#incomplete-findings"
-	}
-	return docs + "reference/runbook.md#" + strings.ToLower(k.Alert())
-}
+func (k Kind) Runbook() string { return docs + "reference/runbook.md#" + strings.ToLower(k.Alert()) }

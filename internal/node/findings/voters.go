@@ -7,9 +7,9 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// ShardsMissingVoters returns the shards that have fewer voters than they should. A single node is not expected to
+// shardsMissingVoters returns the shards that have fewer voters than they should. A single node is not expected to
 // have more, and the voters of a shard without a leader may be unknown.
-func ShardsMissingVoters(c *wire.Cluster) (shards []wire.ShardReplicas) {
+func shardsMissingVoters(c *wire.Cluster) (shards []wire.ShardReplicas) {
 	for _, r := range c.Shards {
 		if len(c.Members) > 1 && !leaderless(r) && len(r.Voters) > 0 && len(r.Voters) < c.Replicas {
 			shards = append(shards, r)
@@ -23,7 +23,7 @@ func ShardsMissingVoters(c *wire.Cluster) (shards []wire.ShardReplicas) {
 func (s *Snapshot) votersMissing() []Finding {
 	var shards []string
 	want, fewest := s.Cluster.Replicas, s.Cluster.Replicas
-	for _, r := range ShardsMissingVoters(&s.Cluster) {
+	for _, r := range shardsMissingVoters(&s.Cluster) {
 		shards = append(shards, strconv.Itoa(int(r.Shard)))
 		fewest = min(fewest, len(r.Voters))
 	}

@@ -123,7 +123,7 @@ func startMonitoring(c *cluster) *monitoring {
 	run(program, "--web.listen-address", alertmanager, "--cluster.listen-address=", "--storage.path", t.TempDir(),
 		"--config.file", adapt("alertmanager.yml", map[string]string{`url: .*`: "url: " + hook.URL, `(group_wait|group_interval): \w+`: "$1: 1s"}))
 
-	adapt("alerts.yaml", map[string]string{`for: \w+`: "for: 1s", `\[2m\]`: "[15s]", `(assent_service_failing_seconds.* >=?) \d+`: "$1 1"})
+	adapt("alerts.yaml", map[string]string{`for: \w+`: "for: 1s", `\[2m\]`: "[15s]"})
 	run("prometheus", "--web.listen-address", m.prometheus, "--storage.tsdb.path", t.TempDir(), "--rules.alert.resend-delay", "1s",
 		"--config.file", adapt("prometheus.yml", map[string]string{
 			`_interval: \w+`:      "_interval: 1s",
@@ -219,11 +219,10 @@ func shippedSelectors(t *testing.T) []string {
 	text := shipped(t, "alerts.yaml") + strings.Join(dashboardExpressions(t), "\n")
 	all := regexp.MustCompile(`\b(assent|process)_\w+(\{[^}]*\})?`).FindAllString(text, -1)
 	slices.Sort(all)
-	// This cluster has no series of these: no replica has diverged, every node can call the bank, no node has a credential
-	// file, and there are no agents. internal/node, internal/node/cluster, internal/agent and cmd/assent test them.
+	// This cluster has no series of these: it has no finding, no node has a credential file, and there are no agents.
+	// internal/node/findings, internal/agent and cmd/assent test them.
 	return slices.DeleteFunc(slices.Compact(all), func(s string) bool {
-		return s == "assent_member_diverged" || s == "assent_file_exposed" || s == "assent_node_agent_down_seconds" ||
-			s == "assent_member_cannot_call" || s == "assent_local_commits_off_instances" || s == "assent_pools_excess_connections" ||
-			strings.HasPrefix(s, "assent_agent_")
+		name, _, _ := strings.Cut(s, "{")
+		return name == "assent_finding" || name == "assent_file_exposed" || strings.HasPrefix(name, "assent_agent_")
 	})
 }

@@ -185,7 +185,7 @@ func (b *twoBanks) commitOrphan(advice string) {
 		return testkit.Metric(b.t, testkit.Get(b.t, "http://"+b.west.listens()+"/metrics"), "assent_agent_hazards_total", `service="west"`) > 0
 	})
 	testkit.AwaitContext(b.ctx, b.t, "the alert's metric", func() bool {
-		return strings.Contains(testkit.Get(b.t, b.node.URL+"/metrics"), `assent_service_orphans{service="west"} 1`)
+		return strings.Contains(testkit.Get(b.t, b.node.URL+"/metrics"), `assent_finding{kind="orphan",node="",service="west",severity="critical"} 1`)
 	})
 	b.run(commit+" --url "+b.node.URL, 0)
 	if got := b.balances(); got != "70 130" {

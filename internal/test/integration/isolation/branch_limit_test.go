@@ -119,10 +119,10 @@ func (s *system) crossOver(t *testing.T, olderReader, stalls bool) {
 	}
 	if stalls {
 		s.awaitFindings(t, "branch_limit east", "branch_limit west")
-		metrics := testkit.Get(t, s.URL()+"/metrics")
-		if n := testkit.Metric(t, metrics, "assent_service_branch_limit_stalled"); n != 2 {
-			t.Errorf("the metric shows %v stalled services, want 2", n)
-		}
+		testkit.Await(t, "the metric shows two stalled services", func() bool {
+			n, _ := testkit.LookupMetric(testkit.Get(t, s.URL()+"/metrics"), "assent_finding", `kind="branch_limit"`)
+			return n == 2
+		})
 		_, err := s.Rollback(t.Context(), oldest.id)
 		testkit.NoError(t, err)
 	}
