@@ -22,7 +22,8 @@ type serviceGauge struct {
 }
 
 func newServiceGauge(name, help string, value func(*wire.ServiceHealth) float64) serviceGauge {
-	return serviceGauge{prometheus.NewDesc("assent_service_"+name, help+" Covers the shards that this node leads.", []string{"service"}, nil), value}
+	desc := prometheus.NewDesc("assent_service_"+name, help+" Covers the shards that this node leads.", []string{"service"}, nil)
+	return serviceGauge{desc, value}
 }
 
 var serviceGauges = []serviceGauge{
