@@ -266,12 +266,19 @@ func (c *Cluster) applyFlags(v *wire.Member, q *memberFlags) {
 }
 
 // DrainMember moves leaders off a member and stops placing new replicas there. If draining is false, it
-// cancels the drain, and also any removal still in progress.
+// cancels the drain, and also any removal still in progress. A drain usually precedes a stop, so its result has a
+// warning if a quorum needs the member.
 func (c *Cluster) DrainMember(ctx context.Context, name string, draining bool) (wire.Cluster, error) {
-	if draining {
-		return c.setMemberFlags(ctx, name, memberFlags{Draining: new(true)})
+	if !draining {
+		return c.setMemberFlags(ctx, name, memberFlags{Draining: new(false), Leaving: new(false)})
 	}
-	return c.setMemberFlags(ctx, name, memberFlags{Draining: new(false), Leaving: new(false)})
+	out, err := c.setMemberFlags(ctx, name, memberFlags{Draining: new(true)})
+	for _, m := range out.Members {
+		if m.ID == name || m.Name == name {
+			out.Warning = out.StopWarning(m.ID)
+		}
+	}
+	return out, err
 }
 
 // RemoveMember starts moving a member's replicas to other members. Afterwards, the member is deleted from
