@@ -63,7 +63,10 @@ func (c *txnSettleCmd) Run(ctx context.Context, std *streams) error {
 		return err
 	}
 	return show(&c.clientFlags, std.out, response, func(out io.Writer, t *rest.Transaction) {
-		t.Replayed = false // only means that this settlement was already recorded
+		if t.Replayed {
+			fmt.Fprintf(out, "Branch %s was already settled as %s, so nothing has changed.\n\n", quoteIfNeeded(c.Branch), c.Outcome)
+			t.Replayed = false // transactionText would describe a replayed submission
+		}
 		transactionText(out, t)
 		reservationWarning(out, t, c.Branch, c.Outcome)
 		heading := "KEYS THAT ARE FREE"
