@@ -57,6 +57,7 @@ type auditCmd struct {
 func (*auditCmd) Help() string {
 	return `Lists who settled, resolved or rolled back a transaction, changed a service or the cluster, or
 restored the cluster, and why, newest first. Requests that changed nothing are not listed.
+A bulk action is one entry; --output json lists more of its transactions.
 
   assent cluster drain n2 --reason "new kernel"
   assent audit`
@@ -82,11 +83,29 @@ func auditText(out io.Writer, list *rest.AuditList) {
 	}
 	w := table(out, "AT", "BY", "ACTION", "SUBJECT", "DETAIL", "REASON")
 	for _, e := range list.Entries {
-		row(w, e.At.Format(time.RFC3339), quoteIfNeeded(e.By), quoteIfNeeded(e.Action), quoteIfNeeded(e.Subject),
-			quoteIfNeeded(e.Detail), quoteIfNeeded(e.Reason))
+		auditRows(w, &e)
 	}
 	_ = w.Flush() // writes to a buffer, so it cannot fail
 	if list.NextPageToken != "" {
 		fmt.Fprintf(out, "\nmore: --page-token %s\n", shellWord(list.NextPageToken))
+	}
+}
+
+// shownChanges is the number of a bulk action's changes that the table lists.
+const shownChanges = 20
+
+// auditRows prints an entry. The latest changes of a bulk action follow in rows of their own.
+func auditRows(w io.Writer, e *rest.AuditEntry) {
+	if e.Count == 0 {
+		row(w, e.At.Format(time.RFC3339), e.By, e.Action, e.Subject, e.Detail, e.Reason)
+		return
+	}
+	row(w, e.At.Format(time.RFC3339), e.By, e.Action, fmt.Sprintf("%d changes:", e.Count), "", e.Reason)
+	shown := e.Changes[:min(len(e.Changes), shownChanges)]
+	for _, c := range shown {
+		fmt.Fprintf(w, "\t\t\t%s\t%s\t\n", quoteIfNeeded(c.Subject), quoteIfNeeded(c.Detail))
+	}
+	if more := int(e.Count) - len(shown); more > 0 {
+		fmt.Fprintf(w, "\t\t\tand %d more\t\t\n", more)
 	}
 }

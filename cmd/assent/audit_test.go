@@ -77,3 +77,11 @@ func TestAuditNamesTheSubjectOfAJWT(t *testing.T) {
 		}
 	}
 }
+
+func TestAuditPrintsABulkActionAsOneEntry(t *testing.T) {
+	_, url := startFake(t, response{200, `{"entries":[{"action":"settle","subject":"t3","reason":"fire","count":600,` +
+		`"changes":[{"subject":"t3","detail":"as lost"},{"subject":"t2","detail":"as done"},{"subject":"t1","detail":"as lost"}]}]}`})
+	if _, out, _ := assent(t, "", "audit", "--url", url); !strings.HasSuffix(strings.Join(strings.Fields(out), " "), "settle 600 changes: - fire t3 as lost t2 as done t1 as lost and 597 more") {
+		t.Error(out)
+	}
+}

@@ -151,7 +151,12 @@ func transactionText(out io.Writer, t *rest.Transaction) {
 		}
 	}
 	for _, k := range t.Keys {
-		row(w, "KEY", fmt.Sprintf("%s=%s (%s)", k.Service, quoteIfNeeded(k.Key), k.Mode))
+		key := fmt.Sprintf("%s=%s (%s)", k.Service, quoteIfNeeded(k.Key), k.Mode)
+		if slices.Contains(t.LockedServices, k.Service) {
+			row(w, "KEY STILL LOCKED", key)
+		} else {
+			row(w, "KEY", key)
+		}
 	}
 	if t.KeysOmitted {
 		row(w, "KEY", "and others that are not recorded")

@@ -26,6 +26,8 @@ func TestStuckBranchOutputSuggestsSettle(t *testing.T) {
 		{"outcome not reported", "txn get " + someID, response{200, branch("hazard", `,"hazard":"rolled_back"`+settledSo)}, []string{"settled as rolled_back: seen"}, []string{"reports"}},
 		{"outcome reported", "txn get " + someID, response{200, branch("hazard", `,"hazard":"unknown"`+settledSo)}, []string{"reports unknown"}, nil},
 		{"list", "txn list --state hazard", response{200, `{"transactions":[` + branch("committed", settledSo) + `]}`}, []string{"SETTLED"}, []string{"HAZARD"}},
+		{"settled before", "txn settle " + someID + " 2 committed --reason x", response{200, `{"id":"` + someID + `","state":"committed","replayed":true}`}, []string{"already settled as committed, so nothing has changed"}, []string{"REPLAYED"}},
+		{"locked keys", "txn get " + someID, response{200, `{"id":"` + someID + `","state":"committing","keys":[{"service":"a","key":"1","mode":"shared"},{"service":"b","key":"2","mode":"shared"}],"locked_services":["b"]}`}, []string{"LOCKED  b=2"}, []string{"LOCKED  a=1"}},
 		{"help", "txn settle --help", response{}, []string{"--dry-run\n", "--state preparing", "--state in_doubt", "assent txn rollback", "assent txn resolve", "contradicts"}, nil},
 		{"delete", "service delete stock", response{http.StatusOK, `{"name":"stock","state":"draining","open_transactions":2}`}, []string{"assent txn list --service stock", "assent txn settle --help"}, nil},
 		{"put while it drains", "service put stock --base http://h", response{http.StatusOK, `{"name":"stock","state":"draining","open_transactions":2}`}, []string{"registered again"}, nil},

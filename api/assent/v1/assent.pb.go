@@ -4731,7 +4731,8 @@ type Transaction struct {
 	// operator has resolved it.
 	Hazard bool `protobuf:"varint,6,opt,name=hazard,proto3" json:"hazard,omitempty"`
 	// The id or the idempotency key was already known, so this response repeats the outcome of an
-	// earlier request.
+	// earlier request. In the response to SettleBranch: the branch was already settled with this
+	// outcome, and nothing has changed.
 	Replayed bool `protobuf:"varint,7,opt,name=replayed,proto3" json:"replayed,omitempty"`
 	// The time allowed until its decision.
 	Timeout *durationpb.Duration `protobuf:"bytes,8,opt,name=timeout,proto3" json:"timeout,omitempty"`
@@ -4789,9 +4790,12 @@ type Transaction struct {
 	LockPartitionDepths map[string]uint32 `protobuf:"bytes,31,rep,name=lock_partition_depths,proto3" json:"lock_partition_depths,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// Only in the response to a begin with operations: one JSON object for each, the ticket of its own
 	// branch. Absent if the transaction is decided.
-	Tickets       [][]byte `protobuf:"bytes,32,rep,name=tickets,proto3" json:"tickets,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Tickets [][]byte `protobuf:"bytes,32,rep,name=tickets,proto3" json:"tickets,omitempty"`
+	// Between its decision and its end: the services whose keys, as listed in keys, are still locked.
+	// Its keys at other services are free.
+	LockedServices []string `protobuf:"bytes,33,rep,name=locked_services,proto3" json:"locked_services,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Transaction) Reset() {
@@ -5044,6 +5048,13 @@ func (x *Transaction) GetLockPartitionDepths() map[string]uint32 {
 func (x *Transaction) GetTickets() [][]byte {
 	if x != nil {
 		return x.Tickets
+	}
+	return nil
+}
+
+func (x *Transaction) GetLockedServices() []string {
+	if x != nil {
+		return x.LockedServices
 	}
 	return nil
 }
@@ -8219,7 +8230,8 @@ type Cluster struct {
 	Replicas uint32 `protobuf:"varint,7,opt,name=replicas,proto3" json:"replicas,omitempty"`
 	// The cluster was restored, and at least one shard has not been released.
 	Held bool `protobuf:"varint,8,opt,name=held,proto3" json:"held,omitempty"`
-	// Only in the response to a transfer: a sentence that says why the balancer will undo it.
+	// In the response to a transfer: a sentence that says why the balancer will undo it. In the
+	// response to a drain: one that says that stopping the node would cost a shard its quorum.
 	Warning       string `protobuf:"bytes,9,opt,name=warning,proto3" json:"warning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -8730,13 +8742,16 @@ func (x *ListAuditEntriesResponse) GetNextPageToken() string {
 	return ""
 }
 
-// One operator action.
+// One operator action. Changes to several transactions form one entry if they have the same action,
+// operator and reason, and follow each other within a minute. The time, subject and detail are then
+// those of the latest.
 type AuditEntry struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// When it happened.
 	At *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
-	// settle, resolve, rollback, register, delete, drain, undrain, remove, transfer, replicas, grow,
-	// restore, release, resolve_lost or accept_loss.
+	// settle, drop, republish, repair, resolve, rollback, register, change_address, remove_instance,
+	// accept_broker, delete, drain, undrain, remove, transfer, replicas, grow, restore, release,
+	// resolve_lost or accept_loss.
 	Action string `protobuf:"bytes,2,opt,name=action,proto3" json:"action,omitempty"`
 	// The transaction, service, node or shard. Absent: the cluster.
 	Subject string `protobuf:"bytes,3,opt,name=subject,proto3" json:"subject,omitempty"`
@@ -8745,7 +8760,12 @@ type AuditEntry struct {
 	// The operator's identity. Absent: the request was not authenticated.
 	By string `protobuf:"bytes,5,opt,name=by,proto3" json:"by,omitempty"`
 	// The justification that the operator gave.
-	Reason        string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
+	// The number of changes, if there are several.
+	Count uint32 `protobuf:"varint,7,opt,name=count,proto3" json:"count,omitempty"`
+	// With count: the latest of those changes, newest first. At most 1000, and only those that the
+	// trail still keeps.
+	Changes       []*AuditChange `protobuf:"bytes,8,rep,name=changes,proto3" json:"changes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8822,6 +8842,75 @@ func (x *AuditEntry) GetReason() string {
 	return ""
 }
 
+func (x *AuditEntry) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *AuditEntry) GetChanges() []*AuditChange {
+	if x != nil {
+		return x.Changes
+	}
+	return nil
+}
+
+// One of the changes of a bulk action.
+type AuditChange struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The transaction.
+	Subject string `protobuf:"bytes,1,opt,name=subject,proto3" json:"subject,omitempty"`
+	// Human-readable details.
+	Detail        string `protobuf:"bytes,2,opt,name=detail,proto3" json:"detail,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AuditChange) Reset() {
+	*x = AuditChange{}
+	mi := &file_assent_v1_assent_proto_msgTypes[96]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AuditChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AuditChange) ProtoMessage() {}
+
+func (x *AuditChange) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[96]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AuditChange.ProtoReflect.Descriptor instead.
+func (*AuditChange) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{96}
+}
+
+func (x *AuditChange) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
+}
+
+func (x *AuditChange) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
+}
+
 // Requests the cluster's problems.
 type ListFindingsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -8831,7 +8920,7 @@ type ListFindingsRequest struct {
 
 func (x *ListFindingsRequest) Reset() {
 	*x = ListFindingsRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[96]
+	mi := &file_assent_v1_assent_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8843,7 +8932,7 @@ func (x *ListFindingsRequest) String() string {
 func (*ListFindingsRequest) ProtoMessage() {}
 
 func (x *ListFindingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[96]
+	mi := &file_assent_v1_assent_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8856,7 +8945,7 @@ func (x *ListFindingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFindingsRequest.ProtoReflect.Descriptor instead.
 func (*ListFindingsRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{96}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{97}
 }
 
 // The cluster's problems, as one node sees them.
@@ -8882,7 +8971,7 @@ type ListFindingsResponse struct {
 
 func (x *ListFindingsResponse) Reset() {
 	*x = ListFindingsResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[97]
+	mi := &file_assent_v1_assent_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8894,7 +8983,7 @@ func (x *ListFindingsResponse) String() string {
 func (*ListFindingsResponse) ProtoMessage() {}
 
 func (x *ListFindingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[97]
+	mi := &file_assent_v1_assent_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8907,7 +8996,7 @@ func (x *ListFindingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFindingsResponse.ProtoReflect.Descriptor instead.
 func (*ListFindingsResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{97}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *ListFindingsResponse) GetStatus() string {
@@ -8985,7 +9074,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_assent_v1_assent_proto_msgTypes[98]
+	mi := &file_assent_v1_assent_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8997,7 +9086,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[98]
+	mi := &file_assent_v1_assent_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9010,7 +9099,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{98}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *Finding) GetKind() string {
@@ -9112,7 +9201,7 @@ type Affected struct {
 
 func (x *Affected) Reset() {
 	*x = Affected{}
-	mi := &file_assent_v1_assent_proto_msgTypes[99]
+	mi := &file_assent_v1_assent_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9124,7 +9213,7 @@ func (x *Affected) String() string {
 func (*Affected) ProtoMessage() {}
 
 func (x *Affected) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[99]
+	mi := &file_assent_v1_assent_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9137,7 +9226,7 @@ func (x *Affected) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Affected.ProtoReflect.Descriptor instead.
 func (*Affected) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{99}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *Affected) GetCount() uint32 {
@@ -9172,8 +9261,9 @@ type WayOut struct {
 	Command string `protobuf:"bytes,3,opt,name=command,proto3" json:"command,omitempty"`
 	// For a button: wake, change_address, settle (a service); resolve, rollback, show_transaction
 	// (a transaction); repair (a reservation, as ID/BRANCH);
-	// drain, remove_node (a node); show_messages, show_service (a service); show_cluster,
-	// release, resolve_restored.
+	// drain, undrain, remove_node (a node); show_messages, show_service, remove_service, set_rate (a
+	// service); set_replicas (a number); show_services, show_cluster, release, resolve_restored,
+	// accept_loss.
 	Action string `protobuf:"bytes,4,opt,name=action,proto3" json:"action,omitempty"`
 	// The service, transaction or node of the action.
 	Target        string `protobuf:"bytes,5,opt,name=target,proto3" json:"target,omitempty"`
@@ -9183,7 +9273,7 @@ type WayOut struct {
 
 func (x *WayOut) Reset() {
 	*x = WayOut{}
-	mi := &file_assent_v1_assent_proto_msgTypes[100]
+	mi := &file_assent_v1_assent_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9195,7 +9285,7 @@ func (x *WayOut) String() string {
 func (*WayOut) ProtoMessage() {}
 
 func (x *WayOut) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[100]
+	mi := &file_assent_v1_assent_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9208,7 +9298,7 @@ func (x *WayOut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WayOut.ProtoReflect.Descriptor instead.
 func (*WayOut) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{100}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *WayOut) GetCase() string {
@@ -9544,7 +9634,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\vtransaction\x18\x01 \x01(\v2\x16.assent.v1.TransactionR\vtransaction\x12\x14\n" +
 	"\x05asked\x18\x02 \x01(\rR\x05asked\x12\x1a\n" +
 	"\banswered\x18\x03 \x01(\rR\banswered\x12\x14\n" +
-	"\x05error\x18\x04 \x01(\tR\x05error\"\xea\f\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\"\x94\r\n" +
 	"\vTransaction\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x121\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x1b.assent.v1.TransactionStateR\x05state\x12&\n" +
@@ -9582,7 +9672,8 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x04mark\x18\x1d \x01(\v2\x0f.assent.v1.MarkR\x04mark\x12(\n" +
 	"\x0fhidden_branches\x18\x1e \x01(\rR\x0fhidden_branches\x12e\n" +
 	"\x15lock_partition_depths\x18\x1f \x03(\v2/.assent.v1.Transaction.LockPartitionDepthsEntryR\x15lock_partition_depths\x12\x18\n" +
-	"\atickets\x18  \x03(\fR\atickets\x1a9\n" +
+	"\atickets\x18  \x03(\fR\atickets\x12(\n" +
+	"\x0flocked_services\x18! \x03(\tR\x0flocked_services\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aA\n" +
@@ -9932,7 +10023,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"page_token\"u\n" +
 	"\x18ListAuditEntriesResponse\x12/\n" +
 	"\aentries\x18\x01 \x03(\v2\x15.assent.v1.AuditEntryR\aentries\x12(\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\x0fnext_page_token\"\xaa\x01\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\x0fnext_page_token\"\xf2\x01\n" +
 	"\n" +
 	"AuditEntry\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x16\n" +
@@ -9940,7 +10031,12 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\asubject\x18\x03 \x01(\tR\asubject\x12\x16\n" +
 	"\x06detail\x18\x04 \x01(\tR\x06detail\x12\x0e\n" +
 	"\x02by\x18\x05 \x01(\tR\x02by\x12\x16\n" +
-	"\x06reason\x18\x06 \x01(\tR\x06reason\"\x15\n" +
+	"\x06reason\x18\x06 \x01(\tR\x06reason\x12\x14\n" +
+	"\x05count\x18\a \x01(\rR\x05count\x120\n" +
+	"\achanges\x18\b \x03(\v2\x16.assent.v1.AuditChangeR\achanges\"?\n" +
+	"\vAuditChange\x12\x18\n" +
+	"\asubject\x18\x01 \x01(\tR\asubject\x12\x16\n" +
+	"\x06detail\x18\x02 \x01(\tR\x06detail\"\x15\n" +
 	"\x13ListFindingsRequest\"\xf9\x01\n" +
 	"\x14ListFindingsResponse\x12\x16\n" +
 	"\x06status\x18\x01 \x01(\tR\x06status\x12*\n" +
@@ -10140,7 +10236,7 @@ func file_assent_v1_assent_proto_rawDescGZIP() []byte {
 }
 
 var file_assent_v1_assent_proto_enumTypes = make([]protoimpl.EnumInfo, 14)
-var file_assent_v1_assent_proto_msgTypes = make([]protoimpl.MessageInfo, 112)
+var file_assent_v1_assent_proto_msgTypes = make([]protoimpl.MessageInfo, 113)
 var file_assent_v1_assent_proto_goTypes = []any{
 	(When)(0),                           // 0: assent.v1.When
 	(LockMode)(0),                       // 1: assent.v1.LockMode
@@ -10252,46 +10348,47 @@ var file_assent_v1_assent_proto_goTypes = []any{
 	(*ListAuditEntriesRequest)(nil),     // 107: assent.v1.ListAuditEntriesRequest
 	(*ListAuditEntriesResponse)(nil),    // 108: assent.v1.ListAuditEntriesResponse
 	(*AuditEntry)(nil),                  // 109: assent.v1.AuditEntry
-	(*ListFindingsRequest)(nil),         // 110: assent.v1.ListFindingsRequest
-	(*ListFindingsResponse)(nil),        // 111: assent.v1.ListFindingsResponse
-	(*Finding)(nil),                     // 112: assent.v1.Finding
-	(*Affected)(nil),                    // 113: assent.v1.Affected
-	(*WayOut)(nil),                      // 114: assent.v1.WayOut
-	nil,                                 // 115: assent.v1.SubmitTransactionRequest.LabelsEntry
-	nil,                                 // 116: assent.v1.BeginTransactionRequest.LabelsEntry
-	nil,                                 // 117: assent.v1.Transaction.LabelsEntry
-	nil,                                 // 118: assent.v1.Transaction.LockPartitionsEntry
-	nil,                                 // 119: assent.v1.Transaction.LockPartitionDepthsEntry
-	nil,                                 // 120: assent.v1.PutServiceRequest.ActionsEntry
-	nil,                                 // 121: assent.v1.PutServiceRequest.OperationsEntry
-	nil,                                 // 122: assent.v1.Declaration.ParamsEntry
-	nil,                                 // 123: assent.v1.Action.ParamsEntry
-	nil,                                 // 124: assent.v1.Service.ActionsEntry
-	nil,                                 // 125: assent.v1.Service.OperationsEntry
-	(*durationpb.Duration)(nil),         // 126: google.protobuf.Duration
-	(*structpb.ListValue)(nil),          // 127: google.protobuf.ListValue
-	(*timestamppb.Timestamp)(nil),       // 128: google.protobuf.Timestamp
-	(*structpb.Struct)(nil),             // 129: google.protobuf.Struct
+	(*AuditChange)(nil),                 // 110: assent.v1.AuditChange
+	(*ListFindingsRequest)(nil),         // 111: assent.v1.ListFindingsRequest
+	(*ListFindingsResponse)(nil),        // 112: assent.v1.ListFindingsResponse
+	(*Finding)(nil),                     // 113: assent.v1.Finding
+	(*Affected)(nil),                    // 114: assent.v1.Affected
+	(*WayOut)(nil),                      // 115: assent.v1.WayOut
+	nil,                                 // 116: assent.v1.SubmitTransactionRequest.LabelsEntry
+	nil,                                 // 117: assent.v1.BeginTransactionRequest.LabelsEntry
+	nil,                                 // 118: assent.v1.Transaction.LabelsEntry
+	nil,                                 // 119: assent.v1.Transaction.LockPartitionsEntry
+	nil,                                 // 120: assent.v1.Transaction.LockPartitionDepthsEntry
+	nil,                                 // 121: assent.v1.PutServiceRequest.ActionsEntry
+	nil,                                 // 122: assent.v1.PutServiceRequest.OperationsEntry
+	nil,                                 // 123: assent.v1.Declaration.ParamsEntry
+	nil,                                 // 124: assent.v1.Action.ParamsEntry
+	nil,                                 // 125: assent.v1.Service.ActionsEntry
+	nil,                                 // 126: assent.v1.Service.OperationsEntry
+	(*durationpb.Duration)(nil),         // 127: google.protobuf.Duration
+	(*structpb.ListValue)(nil),          // 128: google.protobuf.ListValue
+	(*timestamppb.Timestamp)(nil),       // 129: google.protobuf.Timestamp
+	(*structpb.Struct)(nil),             // 130: google.protobuf.Struct
 }
 var file_assent_v1_assent_proto_depIdxs = []int32{
 	35,  // 0: assent.v1.SubmitTransactionRequest.operations:type_name -> assent.v1.Operation
-	126, // 1: assent.v1.SubmitTransactionRequest.timeout:type_name -> google.protobuf.Duration
+	127, // 1: assent.v1.SubmitTransactionRequest.timeout:type_name -> google.protobuf.Duration
 	2,   // 2: assent.v1.SubmitTransactionRequest.wait:type_name -> assent.v1.WaitMode
-	115, // 3: assent.v1.SubmitTransactionRequest.labels:type_name -> assent.v1.SubmitTransactionRequest.LabelsEntry
+	116, // 3: assent.v1.SubmitTransactionRequest.labels:type_name -> assent.v1.SubmitTransactionRequest.LabelsEntry
 	15,  // 4: assent.v1.SubmitTransactionRequest.decided_by:type_name -> assent.v1.DecidedBy
-	126, // 5: assent.v1.SubmitTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
+	127, // 5: assent.v1.SubmitTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
 	36,  // 6: assent.v1.DecidedBy.locks:type_name -> assent.v1.Lock
-	126, // 7: assent.v1.BeginTransactionRequest.timeout:type_name -> google.protobuf.Duration
-	126, // 8: assent.v1.BeginTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
+	127, // 7: assent.v1.BeginTransactionRequest.timeout:type_name -> google.protobuf.Duration
+	127, // 8: assent.v1.BeginTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
 	18,  // 9: assent.v1.BeginTransactionRequest.check:type_name -> assent.v1.Check
-	116, // 10: assent.v1.BeginTransactionRequest.labels:type_name -> assent.v1.BeginTransactionRequest.LabelsEntry
+	117, // 10: assent.v1.BeginTransactionRequest.labels:type_name -> assent.v1.BeginTransactionRequest.LabelsEntry
 	20,  // 11: assent.v1.BeginTransactionRequest.operations:type_name -> assent.v1.StepOperation
 	20,  // 12: assent.v1.EnlistOperationsRequest.operations:type_name -> assent.v1.StepOperation
 	21,  // 13: assent.v1.EnlistOperationsRequest.locks:type_name -> assent.v1.ServiceLock
 	36,  // 14: assent.v1.StepOperation.locks:type_name -> assent.v1.Lock
 	0,   // 15: assent.v1.StepOperation.when:type_name -> assent.v1.When
-	127, // 16: assent.v1.StepOperation.after:type_name -> google.protobuf.ListValue
-	126, // 17: assent.v1.StepOperation.delay:type_name -> google.protobuf.Duration
+	128, // 16: assent.v1.StepOperation.after:type_name -> google.protobuf.ListValue
+	127, // 17: assent.v1.StepOperation.delay:type_name -> google.protobuf.Duration
 	1,   // 18: assent.v1.ServiceLock.mode:type_name -> assent.v1.LockMode
 	65,  // 19: assent.v1.EnlistOperationsResponse.transaction:type_name -> assent.v1.Transaction
 	21,  // 20: assent.v1.AcquireLocksRequest.locks:type_name -> assent.v1.ServiceLock
@@ -10299,39 +10396,39 @@ var file_assent_v1_assent_proto_depIdxs = []int32{
 	29,  // 22: assent.v1.ListLocksResponse.locks:type_name -> assent.v1.LockInfo
 	30,  // 23: assent.v1.LockInfo.holders:type_name -> assent.v1.LockOwner
 	30,  // 24: assent.v1.LockInfo.waiters:type_name -> assent.v1.LockOwner
-	128, // 25: assent.v1.LockOwner.age:type_name -> google.protobuf.Timestamp
-	128, // 26: assent.v1.LockOwner.since:type_name -> google.protobuf.Timestamp
+	129, // 25: assent.v1.LockOwner.age:type_name -> google.protobuf.Timestamp
+	129, // 26: assent.v1.LockOwner.since:type_name -> google.protobuf.Timestamp
 	33,  // 27: assent.v1.ListDeadlocksResponse.deadlocks:type_name -> assent.v1.Deadlock
-	128, // 28: assent.v1.Deadlock.at:type_name -> google.protobuf.Timestamp
+	129, // 28: assent.v1.Deadlock.at:type_name -> google.protobuf.Timestamp
 	34,  // 29: assent.v1.Deadlock.cycle:type_name -> assent.v1.DeadlockWait
 	36,  // 30: assent.v1.Operation.locks:type_name -> assent.v1.Lock
 	0,   // 31: assent.v1.Operation.when:type_name -> assent.v1.When
-	127, // 32: assent.v1.Operation.after:type_name -> google.protobuf.ListValue
-	126, // 33: assent.v1.Operation.delay:type_name -> google.protobuf.Duration
+	128, // 32: assent.v1.Operation.after:type_name -> google.protobuf.ListValue
+	127, // 33: assent.v1.Operation.delay:type_name -> google.protobuf.Duration
 	1,   // 34: assent.v1.Lock.mode:type_name -> assent.v1.LockMode
 	3,   // 35: assent.v1.KeyOutcome.state:type_name -> assent.v1.KeyState
 	65,  // 36: assent.v1.KeyOutcome.transaction:type_name -> assent.v1.Transaction
-	128, // 37: assent.v1.KeyOutcome.known_since:type_name -> google.protobuf.Timestamp
-	126, // 38: assent.v1.ListTransactionsRequest.older_than:type_name -> google.protobuf.Duration
+	129, // 37: assent.v1.KeyOutcome.known_since:type_name -> google.protobuf.Timestamp
+	127, // 38: assent.v1.ListTransactionsRequest.older_than:type_name -> google.protobuf.Duration
 	65,  // 39: assent.v1.ListTransactionsResponse.transactions:type_name -> assent.v1.Transaction
 	42,  // 40: assent.v1.ListTransactionsResponse.history:type_name -> assent.v1.HistoryCoverage
-	128, // 41: assent.v1.HistoryCoverage.complete_since:type_name -> google.protobuf.Timestamp
+	129, // 41: assent.v1.HistoryCoverage.complete_since:type_name -> google.protobuf.Timestamp
 	43,  // 42: assent.v1.HistoryCoverage.gaps:type_name -> assent.v1.HistoryGap
-	128, // 43: assent.v1.HistoryGap.from:type_name -> google.protobuf.Timestamp
-	128, // 44: assent.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
+	129, // 43: assent.v1.HistoryGap.from:type_name -> google.protobuf.Timestamp
+	129, // 44: assent.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
 	65,  // 45: assent.v1.ExportHistoryResponse.transactions:type_name -> assent.v1.Transaction
 	43,  // 46: assent.v1.ExportHistoryResponse.skipped:type_name -> assent.v1.HistoryGap
 	42,  // 47: assent.v1.ExportHistoryResponse.history:type_name -> assent.v1.HistoryCoverage
 	49,  // 48: assent.v1.HistoryStatus.nodes:type_name -> assent.v1.NodeHistory
 	4,   // 49: assent.v1.NodeHistory.state:type_name -> assent.v1.HistoryState
-	126, // 50: assent.v1.NodeHistory.max_age:type_name -> google.protobuf.Duration
-	128, // 51: assent.v1.NodeHistory.oldest_at:type_name -> google.protobuf.Timestamp
-	128, // 52: assent.v1.NodeHistory.trimmed_at:type_name -> google.protobuf.Timestamp
-	128, // 53: assent.v1.NodeHistory.complete_since:type_name -> google.protobuf.Timestamp
+	127, // 50: assent.v1.NodeHistory.max_age:type_name -> google.protobuf.Duration
+	129, // 51: assent.v1.NodeHistory.oldest_at:type_name -> google.protobuf.Timestamp
+	129, // 52: assent.v1.NodeHistory.trimmed_at:type_name -> google.protobuf.Timestamp
+	129, // 53: assent.v1.NodeHistory.complete_since:type_name -> google.protobuf.Timestamp
 	43,  // 54: assent.v1.NodeHistory.gaps:type_name -> assent.v1.HistoryGap
-	128, // 55: assent.v1.NodeHistory.keys_known_since:type_name -> google.protobuf.Timestamp
-	126, // 56: assent.v1.NodeHistory.key_period:type_name -> google.protobuf.Duration
-	128, // 57: assent.v1.NodeHistory.keys_rejected_until:type_name -> google.protobuf.Timestamp
+	129, // 55: assent.v1.NodeHistory.keys_known_since:type_name -> google.protobuf.Timestamp
+	127, // 56: assent.v1.NodeHistory.key_period:type_name -> google.protobuf.Duration
+	129, // 57: assent.v1.NodeHistory.keys_rejected_until:type_name -> google.protobuf.Timestamp
 	5,   // 58: assent.v1.ResolveTransactionRequest.after_commit:type_name -> assent.v1.AfterCommit
 	9,   // 59: assent.v1.SettleBranchRequest.outcome:type_name -> assent.v1.Outcome
 	65,  // 60: assent.v1.RepairReservationResponse.transaction:type_name -> assent.v1.Transaction
@@ -10342,68 +10439,68 @@ var file_assent_v1_assent_proto_depIdxs = []int32{
 	6,   // 65: assent.v1.Transaction.state:type_name -> assent.v1.TransactionState
 	66,  // 66: assent.v1.Transaction.abort:type_name -> assent.v1.Abort
 	67,  // 67: assent.v1.Transaction.branches:type_name -> assent.v1.Branch
-	126, // 68: assent.v1.Transaction.timeout:type_name -> google.protobuf.Duration
+	127, // 68: assent.v1.Transaction.timeout:type_name -> google.protobuf.Duration
 	69,  // 69: assent.v1.Transaction.waits_for:type_name -> assent.v1.LockWait
-	128, // 70: assent.v1.Transaction.began_at:type_name -> google.protobuf.Timestamp
-	128, // 71: assent.v1.Transaction.granted_at:type_name -> google.protobuf.Timestamp
-	128, // 72: assent.v1.Transaction.decided_at:type_name -> google.protobuf.Timestamp
-	128, // 73: assent.v1.Transaction.ended_at:type_name -> google.protobuf.Timestamp
-	126, // 74: assent.v1.Transaction.idle_timeout:type_name -> google.protobuf.Duration
-	128, // 75: assent.v1.Transaction.age:type_name -> google.protobuf.Timestamp
-	117, // 76: assent.v1.Transaction.labels:type_name -> assent.v1.Transaction.LabelsEntry
+	129, // 70: assent.v1.Transaction.began_at:type_name -> google.protobuf.Timestamp
+	129, // 71: assent.v1.Transaction.granted_at:type_name -> google.protobuf.Timestamp
+	129, // 72: assent.v1.Transaction.decided_at:type_name -> google.protobuf.Timestamp
+	129, // 73: assent.v1.Transaction.ended_at:type_name -> google.protobuf.Timestamp
+	127, // 74: assent.v1.Transaction.idle_timeout:type_name -> google.protobuf.Duration
+	129, // 75: assent.v1.Transaction.age:type_name -> google.protobuf.Timestamp
+	118, // 76: assent.v1.Transaction.labels:type_name -> assent.v1.Transaction.LabelsEntry
 	21,  // 77: assent.v1.Transaction.keys:type_name -> assent.v1.ServiceLock
-	118, // 78: assent.v1.Transaction.lock_partitions:type_name -> assent.v1.Transaction.LockPartitionsEntry
-	128, // 79: assent.v1.Transaction.ready_at:type_name -> google.protobuf.Timestamp
+	119, // 78: assent.v1.Transaction.lock_partitions:type_name -> assent.v1.Transaction.LockPartitionsEntry
+	129, // 79: assent.v1.Transaction.ready_at:type_name -> google.protobuf.Timestamp
 	16,  // 80: assent.v1.Transaction.mark:type_name -> assent.v1.Mark
-	119, // 81: assent.v1.Transaction.lock_partition_depths:type_name -> assent.v1.Transaction.LockPartitionDepthsEntry
+	120, // 81: assent.v1.Transaction.lock_partition_depths:type_name -> assent.v1.Transaction.LockPartitionDepthsEntry
 	7,   // 82: assent.v1.Branch.state:type_name -> assent.v1.BranchState
 	8,   // 83: assent.v1.Branch.vote:type_name -> assent.v1.Vote
 	9,   // 84: assent.v1.Branch.hazard:type_name -> assent.v1.Outcome
-	128, // 85: assent.v1.Branch.retry_at:type_name -> google.protobuf.Timestamp
+	129, // 85: assent.v1.Branch.retry_at:type_name -> google.protobuf.Timestamp
 	68,  // 86: assent.v1.Branch.settlement:type_name -> assent.v1.Settlement
 	0,   // 87: assent.v1.Branch.when:type_name -> assent.v1.When
-	128, // 88: assent.v1.Branch.failing_since:type_name -> google.protobuf.Timestamp
+	129, // 88: assent.v1.Branch.failing_since:type_name -> google.protobuf.Timestamp
 	9,   // 89: assent.v1.Settlement.outcome:type_name -> assent.v1.Outcome
-	128, // 90: assent.v1.Settlement.at:type_name -> google.protobuf.Timestamp
+	129, // 90: assent.v1.Settlement.at:type_name -> google.protobuf.Timestamp
 	73,  // 91: assent.v1.PutServiceRequest.http:type_name -> assent.v1.HttpEndpoints
 	10,  // 92: assent.v1.PutServiceRequest.capabilities:type_name -> assent.v1.Capability
 	11,  // 93: assent.v1.PutServiceRequest.isolation:type_name -> assent.v1.Isolation
 	74,  // 94: assent.v1.PutServiceRequest.limits:type_name -> assent.v1.ServiceLimits
-	120, // 95: assent.v1.PutServiceRequest.actions:type_name -> assent.v1.PutServiceRequest.ActionsEntry
-	121, // 96: assent.v1.PutServiceRequest.operations:type_name -> assent.v1.PutServiceRequest.OperationsEntry
-	122, // 97: assent.v1.Declaration.params:type_name -> assent.v1.Declaration.ParamsEntry
+	121, // 95: assent.v1.PutServiceRequest.actions:type_name -> assent.v1.PutServiceRequest.ActionsEntry
+	122, // 96: assent.v1.PutServiceRequest.operations:type_name -> assent.v1.PutServiceRequest.OperationsEntry
+	123, // 97: assent.v1.Declaration.params:type_name -> assent.v1.Declaration.ParamsEntry
 	36,  // 98: assent.v1.Declaration.locks:type_name -> assent.v1.Lock
-	126, // 99: assent.v1.Action.timeout:type_name -> google.protobuf.Duration
-	123, // 100: assent.v1.Action.params:type_name -> assent.v1.Action.ParamsEntry
+	127, // 99: assent.v1.Action.timeout:type_name -> google.protobuf.Duration
+	124, // 100: assent.v1.Action.params:type_name -> assent.v1.Action.ParamsEntry
 	36,  // 101: assent.v1.Action.locks:type_name -> assent.v1.Lock
-	129, // 102: assent.v1.Action.done_bodies:type_name -> google.protobuf.Struct
-	129, // 103: assent.v1.Action.refused_bodies:type_name -> google.protobuf.Struct
-	129, // 104: assent.v1.Action.undone_bodies:type_name -> google.protobuf.Struct
-	129, // 105: assent.v1.Action.undo_request:type_name -> google.protobuf.Struct
-	126, // 106: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
-	126, // 107: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
+	130, // 102: assent.v1.Action.done_bodies:type_name -> google.protobuf.Struct
+	130, // 103: assent.v1.Action.refused_bodies:type_name -> google.protobuf.Struct
+	130, // 104: assent.v1.Action.undone_bodies:type_name -> google.protobuf.Struct
+	130, // 105: assent.v1.Action.undo_request:type_name -> google.protobuf.Struct
+	127, // 106: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
+	127, // 107: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
 	73,  // 108: assent.v1.Service.http:type_name -> assent.v1.HttpEndpoints
 	10,  // 109: assent.v1.Service.capabilities:type_name -> assent.v1.Capability
 	11,  // 110: assent.v1.Service.isolation:type_name -> assent.v1.Isolation
 	74,  // 111: assent.v1.Service.limits:type_name -> assent.v1.ServiceLimits
 	12,  // 112: assent.v1.Service.state:type_name -> assent.v1.ServiceState
-	128, // 113: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
-	128, // 114: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
+	129, // 113: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
+	129, // 114: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
 	86,  // 115: assent.v1.Service.health:type_name -> assent.v1.ServiceHealth
-	124, // 116: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
+	125, // 116: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
 	76,  // 117: assent.v1.Service.instances:type_name -> assent.v1.Instance
-	125, // 118: assent.v1.Service.operations:type_name -> assent.v1.Service.OperationsEntry
-	128, // 119: assent.v1.Instance.updated_at:type_name -> google.protobuf.Timestamp
-	128, // 120: assent.v1.Instance.renewed_at:type_name -> google.protobuf.Timestamp
+	126, // 118: assent.v1.Service.operations:type_name -> assent.v1.Service.OperationsEntry
+	129, // 119: assent.v1.Instance.updated_at:type_name -> google.protobuf.Timestamp
+	129, // 120: assent.v1.Instance.renewed_at:type_name -> google.protobuf.Timestamp
 	77,  // 121: assent.v1.Instance.health:type_name -> assent.v1.InstanceHealth
-	128, // 122: assent.v1.InstanceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	126, // 123: assent.v1.RenewInstanceResponse.renew_after:type_name -> google.protobuf.Duration
+	129, // 122: assent.v1.InstanceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	127, // 123: assent.v1.RenewInstanceResponse.renew_after:type_name -> google.protobuf.Duration
 	65,  // 124: assent.v1.LostCommits.transactions:type_name -> assent.v1.Transaction
-	128, // 125: assent.v1.LostCommits.compared_at:type_name -> google.protobuf.Timestamp
-	128, // 126: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
-	128, // 127: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	128, // 128: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
-	128, // 129: assent.v1.ServiceHealth.messages_failing_since:type_name -> google.protobuf.Timestamp
+	129, // 125: assent.v1.LostCommits.compared_at:type_name -> google.protobuf.Timestamp
+	129, // 126: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
+	129, // 127: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	129, // 128: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
+	129, // 129: assent.v1.ServiceHealth.messages_failing_since:type_name -> google.protobuf.Timestamp
 	75,  // 130: assent.v1.ListServicesResponse.services:type_name -> assent.v1.Service
 	75,  // 131: assent.v1.WakeServiceResponse.service:type_name -> assent.v1.Service
 	100, // 132: assent.v1.GrowClusterResponse.changes:type_name -> assent.v1.GrowthChange
@@ -10412,113 +10509,114 @@ var file_assent_v1_assent_proto_depIdxs = []int32{
 	13,  // 135: assent.v1.ClusterNode.state:type_name -> assent.v1.NodeState
 	106, // 136: assent.v1.ShardPlacement.lagging:type_name -> assent.v1.LaggingVoter
 	109, // 137: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
-	128, // 138: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
-	128, // 139: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
-	112, // 140: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
-	126, // 141: assent.v1.ListFindingsResponse.keys_kept_for:type_name -> google.protobuf.Duration
-	128, // 142: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
-	113, // 143: assent.v1.Finding.affected:type_name -> assent.v1.Affected
-	128, // 144: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
-	114, // 145: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
-	72,  // 146: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
-	71,  // 147: assent.v1.PutServiceRequest.OperationsEntry.value:type_name -> assent.v1.Declaration
-	72,  // 148: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
-	71,  // 149: assent.v1.Service.OperationsEntry.value:type_name -> assent.v1.Declaration
-	14,  // 150: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
-	17,  // 151: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
-	19,  // 152: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
-	23,  // 153: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
-	24,  // 154: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
-	25,  // 155: assent.v1.TransactionService.OrderTransaction:input_type -> assent.v1.OrderTransactionRequest
-	26,  // 156: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
-	27,  // 157: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
-	31,  // 158: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
-	37,  // 159: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
-	38,  // 160: assent.v1.TransactionService.GetKeyOutcome:input_type -> assent.v1.GetKeyOutcomeRequest
-	40,  // 161: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
-	44,  // 162: assent.v1.TransactionService.ExportHistory:input_type -> assent.v1.ExportHistoryRequest
-	46,  // 163: assent.v1.TransactionService.GetHistoryStatus:input_type -> assent.v1.GetHistoryStatusRequest
-	47,  // 164: assent.v1.TransactionService.AcceptHistoryLoss:input_type -> assent.v1.AcceptHistoryLossRequest
-	50,  // 165: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
-	51,  // 166: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
-	52,  // 167: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
-	53,  // 168: assent.v1.TransactionService.RetryBranch:input_type -> assent.v1.RetryBranchRequest
-	54,  // 169: assent.v1.TransactionService.RepublishMessage:input_type -> assent.v1.RepublishMessageRequest
-	55,  // 170: assent.v1.TransactionService.RepairReservation:input_type -> assent.v1.RepairReservationRequest
-	57,  // 171: assent.v1.TransactionService.CheckOrphan:input_type -> assent.v1.CheckOrphanRequest
-	59,  // 172: assent.v1.TransactionService.ListRecovery:input_type -> assent.v1.ListRecoveryRequest
-	63,  // 173: assent.v1.TransactionService.FinishOrphans:input_type -> assent.v1.FinishOrphansRequest
-	70,  // 174: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
-	87,  // 175: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
-	88,  // 176: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
-	92,  // 177: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
-	90,  // 178: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
-	78,  // 179: assent.v1.RegistryService.RenewInstance:input_type -> assent.v1.RenewInstanceRequest
-	85,  // 180: assent.v1.RegistryService.RemoveInstance:input_type -> assent.v1.RemoveInstanceRequest
-	80,  // 181: assent.v1.RegistryService.AcceptBroker:input_type -> assent.v1.AcceptBrokerRequest
-	81,  // 182: assent.v1.RegistryService.VerifyService:input_type -> assent.v1.VerifyServiceRequest
-	82,  // 183: assent.v1.RegistryService.ListLostCommits:input_type -> assent.v1.ListLostCommitsRequest
-	83,  // 184: assent.v1.RegistryService.ResolveLostCommits:input_type -> assent.v1.ResolveLostCommitsRequest
-	93,  // 185: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
-	94,  // 186: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
-	95,  // 187: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
-	96,  // 188: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
-	97,  // 189: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
-	98,  // 190: assent.v1.ClusterService.GrowCluster:input_type -> assent.v1.GrowClusterRequest
-	101, // 191: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
-	102, // 192: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
-	107, // 193: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
-	110, // 194: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
-	65,  // 195: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
-	65,  // 196: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
-	22,  // 197: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
-	65,  // 198: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
-	65,  // 199: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
-	65,  // 200: assent.v1.TransactionService.OrderTransaction:output_type -> assent.v1.Transaction
-	65,  // 201: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
-	28,  // 202: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
-	32,  // 203: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
-	65,  // 204: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
-	39,  // 205: assent.v1.TransactionService.GetKeyOutcome:output_type -> assent.v1.KeyOutcome
-	41,  // 206: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
-	45,  // 207: assent.v1.TransactionService.ExportHistory:output_type -> assent.v1.ExportHistoryResponse
-	48,  // 208: assent.v1.TransactionService.GetHistoryStatus:output_type -> assent.v1.HistoryStatus
-	48,  // 209: assent.v1.TransactionService.AcceptHistoryLoss:output_type -> assent.v1.HistoryStatus
-	65,  // 210: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
-	65,  // 211: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
-	65,  // 212: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
-	64,  // 213: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
-	64,  // 214: assent.v1.TransactionService.RepublishMessage:output_type -> assent.v1.RetryBranchResponse
-	56,  // 215: assent.v1.TransactionService.RepairReservation:output_type -> assent.v1.RepairReservationResponse
-	58,  // 216: assent.v1.TransactionService.CheckOrphan:output_type -> assent.v1.CheckOrphanResponse
-	60,  // 217: assent.v1.TransactionService.ListRecovery:output_type -> assent.v1.ListRecoveryResponse
-	61,  // 218: assent.v1.TransactionService.FinishOrphans:output_type -> assent.v1.RecoveryEntry
-	75,  // 219: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
-	75,  // 220: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
-	89,  // 221: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
-	75,  // 222: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
-	91,  // 223: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
-	79,  // 224: assent.v1.RegistryService.RenewInstance:output_type -> assent.v1.RenewInstanceResponse
-	75,  // 225: assent.v1.RegistryService.RemoveInstance:output_type -> assent.v1.Service
-	75,  // 226: assent.v1.RegistryService.AcceptBroker:output_type -> assent.v1.Service
-	84,  // 227: assent.v1.RegistryService.VerifyService:output_type -> assent.v1.LostCommits
-	84,  // 228: assent.v1.RegistryService.ListLostCommits:output_type -> assent.v1.LostCommits
-	84,  // 229: assent.v1.RegistryService.ResolveLostCommits:output_type -> assent.v1.LostCommits
-	103, // 230: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
-	103, // 231: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
-	103, // 232: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
-	103, // 233: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
-	103, // 234: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
-	99,  // 235: assent.v1.ClusterService.GrowCluster:output_type -> assent.v1.GrowClusterResponse
-	103, // 236: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
-	103, // 237: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
-	108, // 238: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
-	111, // 239: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
-	195, // [195:240] is the sub-list for method output_type
-	150, // [150:195] is the sub-list for method input_type
-	150, // [150:150] is the sub-list for extension type_name
-	150, // [150:150] is the sub-list for extension extendee
-	0,   // [0:150] is the sub-list for field type_name
+	129, // 138: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
+	110, // 139: assent.v1.AuditEntry.changes:type_name -> assent.v1.AuditChange
+	129, // 140: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
+	113, // 141: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
+	127, // 142: assent.v1.ListFindingsResponse.keys_kept_for:type_name -> google.protobuf.Duration
+	129, // 143: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
+	114, // 144: assent.v1.Finding.affected:type_name -> assent.v1.Affected
+	129, // 145: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
+	115, // 146: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
+	72,  // 147: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
+	71,  // 148: assent.v1.PutServiceRequest.OperationsEntry.value:type_name -> assent.v1.Declaration
+	72,  // 149: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
+	71,  // 150: assent.v1.Service.OperationsEntry.value:type_name -> assent.v1.Declaration
+	14,  // 151: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
+	17,  // 152: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
+	19,  // 153: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
+	23,  // 154: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
+	24,  // 155: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
+	25,  // 156: assent.v1.TransactionService.OrderTransaction:input_type -> assent.v1.OrderTransactionRequest
+	26,  // 157: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
+	27,  // 158: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
+	31,  // 159: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
+	37,  // 160: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
+	38,  // 161: assent.v1.TransactionService.GetKeyOutcome:input_type -> assent.v1.GetKeyOutcomeRequest
+	40,  // 162: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
+	44,  // 163: assent.v1.TransactionService.ExportHistory:input_type -> assent.v1.ExportHistoryRequest
+	46,  // 164: assent.v1.TransactionService.GetHistoryStatus:input_type -> assent.v1.GetHistoryStatusRequest
+	47,  // 165: assent.v1.TransactionService.AcceptHistoryLoss:input_type -> assent.v1.AcceptHistoryLossRequest
+	50,  // 166: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
+	51,  // 167: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
+	52,  // 168: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
+	53,  // 169: assent.v1.TransactionService.RetryBranch:input_type -> assent.v1.RetryBranchRequest
+	54,  // 170: assent.v1.TransactionService.RepublishMessage:input_type -> assent.v1.RepublishMessageRequest
+	55,  // 171: assent.v1.TransactionService.RepairReservation:input_type -> assent.v1.RepairReservationRequest
+	57,  // 172: assent.v1.TransactionService.CheckOrphan:input_type -> assent.v1.CheckOrphanRequest
+	59,  // 173: assent.v1.TransactionService.ListRecovery:input_type -> assent.v1.ListRecoveryRequest
+	63,  // 174: assent.v1.TransactionService.FinishOrphans:input_type -> assent.v1.FinishOrphansRequest
+	70,  // 175: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
+	87,  // 176: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
+	88,  // 177: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
+	92,  // 178: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
+	90,  // 179: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
+	78,  // 180: assent.v1.RegistryService.RenewInstance:input_type -> assent.v1.RenewInstanceRequest
+	85,  // 181: assent.v1.RegistryService.RemoveInstance:input_type -> assent.v1.RemoveInstanceRequest
+	80,  // 182: assent.v1.RegistryService.AcceptBroker:input_type -> assent.v1.AcceptBrokerRequest
+	81,  // 183: assent.v1.RegistryService.VerifyService:input_type -> assent.v1.VerifyServiceRequest
+	82,  // 184: assent.v1.RegistryService.ListLostCommits:input_type -> assent.v1.ListLostCommitsRequest
+	83,  // 185: assent.v1.RegistryService.ResolveLostCommits:input_type -> assent.v1.ResolveLostCommitsRequest
+	93,  // 186: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
+	94,  // 187: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
+	95,  // 188: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
+	96,  // 189: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
+	97,  // 190: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
+	98,  // 191: assent.v1.ClusterService.GrowCluster:input_type -> assent.v1.GrowClusterRequest
+	101, // 192: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
+	102, // 193: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
+	107, // 194: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
+	111, // 195: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
+	65,  // 196: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
+	65,  // 197: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
+	22,  // 198: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
+	65,  // 199: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
+	65,  // 200: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
+	65,  // 201: assent.v1.TransactionService.OrderTransaction:output_type -> assent.v1.Transaction
+	65,  // 202: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
+	28,  // 203: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
+	32,  // 204: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
+	65,  // 205: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
+	39,  // 206: assent.v1.TransactionService.GetKeyOutcome:output_type -> assent.v1.KeyOutcome
+	41,  // 207: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
+	45,  // 208: assent.v1.TransactionService.ExportHistory:output_type -> assent.v1.ExportHistoryResponse
+	48,  // 209: assent.v1.TransactionService.GetHistoryStatus:output_type -> assent.v1.HistoryStatus
+	48,  // 210: assent.v1.TransactionService.AcceptHistoryLoss:output_type -> assent.v1.HistoryStatus
+	65,  // 211: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
+	65,  // 212: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
+	65,  // 213: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
+	64,  // 214: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
+	64,  // 215: assent.v1.TransactionService.RepublishMessage:output_type -> assent.v1.RetryBranchResponse
+	56,  // 216: assent.v1.TransactionService.RepairReservation:output_type -> assent.v1.RepairReservationResponse
+	58,  // 217: assent.v1.TransactionService.CheckOrphan:output_type -> assent.v1.CheckOrphanResponse
+	60,  // 218: assent.v1.TransactionService.ListRecovery:output_type -> assent.v1.ListRecoveryResponse
+	61,  // 219: assent.v1.TransactionService.FinishOrphans:output_type -> assent.v1.RecoveryEntry
+	75,  // 220: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
+	75,  // 221: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
+	89,  // 222: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
+	75,  // 223: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
+	91,  // 224: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
+	79,  // 225: assent.v1.RegistryService.RenewInstance:output_type -> assent.v1.RenewInstanceResponse
+	75,  // 226: assent.v1.RegistryService.RemoveInstance:output_type -> assent.v1.Service
+	75,  // 227: assent.v1.RegistryService.AcceptBroker:output_type -> assent.v1.Service
+	84,  // 228: assent.v1.RegistryService.VerifyService:output_type -> assent.v1.LostCommits
+	84,  // 229: assent.v1.RegistryService.ListLostCommits:output_type -> assent.v1.LostCommits
+	84,  // 230: assent.v1.RegistryService.ResolveLostCommits:output_type -> assent.v1.LostCommits
+	103, // 231: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
+	103, // 232: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
+	103, // 233: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
+	103, // 234: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
+	103, // 235: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
+	99,  // 236: assent.v1.ClusterService.GrowCluster:output_type -> assent.v1.GrowClusterResponse
+	103, // 237: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
+	103, // 238: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
+	108, // 239: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
+	112, // 240: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
+	196, // [196:241] is the sub-list for method output_type
+	151, // [151:196] is the sub-list for method input_type
+	151, // [151:151] is the sub-list for extension type_name
+	151, // [151:151] is the sub-list for extension extendee
+	0,   // [0:151] is the sub-list for field type_name
 }
 
 func init() { file_assent_v1_assent_proto_init() }
@@ -10536,7 +10634,7 @@ func file_assent_v1_assent_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_assent_v1_assent_proto_rawDesc), len(file_assent_v1_assent_proto_rawDesc)),
 			NumEnums:      14,
-			NumMessages:   112,
+			NumMessages:   113,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

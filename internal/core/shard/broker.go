@@ -14,7 +14,7 @@ type AcceptBroker struct {
 func (*AcceptBroker) event() {}
 
 func (s *Shard) acceptBroker(ev *AcceptBroker) {
-	audit := txn.Audit{Action: txn.AuditRegister, Subject: ev.Service, Detail: "accepted broker " + ev.Broker, Reason: ev.Reason}
+	audit := txn.Audit{Action: txn.AuditAcceptBroker, Subject: ev.Service, Detail: "accepted broker " + ev.Broker, Reason: ev.Reason}
 	s.changeService(ev.Token, ev.Service, txn.AppendAcceptBroker(nil, ev.Service, ev.Broker), audit)
 }
 

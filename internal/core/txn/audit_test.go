@@ -49,7 +49,7 @@ func TestMalformedWrappersHalt(t *testing.T) {
 		"owned twice":  AppendOpen(AppendOwned(AppendOwned(nil, "a"), "b"), &Open{}),
 		"owned seal":   AppendSeal(AppendOwned(nil, "a"), testID(1)),
 		"long name":    AppendOpen(AppendOwned(nil, strings.Repeat("a", MaxNameBytes+1)), &Open{}),
-		"unknown deed": AppendAudit(nil, &Audit{Action: AuditAcceptLoss + 1}),
+		"unknown deed": AppendAudit(nil, &Audit{Action: AuditAction(len(auditNames))}),
 	} {
 		var effects []Effect
 		if err := ownedState(t).Apply(100, 1, entryOf(command), &effects); !errors.Is(err, ErrFormat) || len(effects) > 0 {

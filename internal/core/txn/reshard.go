@@ -164,7 +164,7 @@ func (s *State) inheritTrails(old []*State) {
 	}
 	slices.SortStableFunc(entries, func(a, b *AuditEntry) int { return cmp.Compare(a.AtMs, b.AtMs) })
 	for _, e := range entries {
-		s.addToTrail(e.Audit, e.AtMs)
+		s.keepInTrail(*e)
 	}
 }
 

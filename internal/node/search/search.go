@@ -28,8 +28,10 @@ var (
 	FullID = regexp.MustCompile(`^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$`)
 	// ShortID matches the end of an id in lower case, as lists and titles display it: "transaction …0c9f31ab".
 	ShortID = regexp.MustCompile(`^(?:transaction)?[\s\p{Z}.…]*([0-9a-f]{8,12})$`)
+	// tooShortID is like ShortID, but has too few characters to identify a transaction.
+	tooShortID = regexp.MustCompile(`^(?:transaction)?[\s\p{Z}.…]*[0-9a-f]{1,7}$`)
 	// keyDecoration matches the heading and the mode that are printed around a key.
-	keyDecoration = regexp.MustCompile(`^KEY\s+|\s+\(?(?:exclusive|shared|update)\)?$`)
+	keyDecoration = regexp.MustCompile(`^KEY(?: STILL LOCKED)?\s+|\s+\(?(?:exclusive|shared|update)\)?$`)
 )
 
 // Reading is one interpretation of a search. Its fields are as in wire.SearchQuery.
@@ -66,6 +68,14 @@ func Parse(text string) (list []Reading, _ error) {
 			"%.60q is not a transaction id, a label or a key", text)
 	}
 	return list, nil
+}
+
+// Hint returns a sentence on why a search for text may have found nothing, or "".
+func Hint(text string) string {
+	if tooShortID.MatchString(strings.ToLower(unquote(text))) {
+		return "To search by the end of an id, enter at least its last 8 characters."
+	}
+	return ""
 }
 
 // ParseFilters returns the readings of a filter for labels and one for a key, either of which may be empty. With a

@@ -88,3 +88,11 @@ func TestAnyMergesPagesOfAllQueryInterpretations(t *testing.T) {
 		}
 	}
 }
+
+func TestHintIsOnlyForTheShortEndOfAnID(t *testing.T) {
+	for text, want := range map[string]bool{"9f31ab": true, " …9F31AB": true, "0c9f31ab": false, "order=1": false, "": false} {
+		if got := Hint(text); (got != "") != want {
+			t.Errorf("%q has the hint %q", text, got)
+		}
+	}
+}

@@ -55,6 +55,10 @@ func auditJSON(page *wire.AuditPage) *rest.AuditList {
 	for i, e := range page.Entries {
 		out.Entries[i] = rest.AuditEntry{
 			At: rest.TimeOf(e.At), Action: e.Action, Subject: e.Subject, Detail: e.Detail, By: e.By, Reason: e.Reason,
+			Count: uint32(e.Count),
+		}
+		for _, c := range e.Changes {
+			out.Entries[i].Changes = append(out.Entries[i].Changes, rest.AuditChange(c))
 		}
 	}
 	return out
@@ -63,8 +67,13 @@ func auditJSON(page *wire.AuditPage) *rest.AuditList {
 func auditProto(page *wire.AuditPage) *assentv1.ListAuditEntriesResponse {
 	out := &assentv1.ListAuditEntriesResponse{NextPageToken: page.NextPageToken}
 	for _, e := range page.Entries {
-		out.Entries = append(out.Entries,
-			&assentv1.AuditEntry{At: timestamp(e.At), Action: e.Action, Subject: e.Subject, Detail: e.Detail, By: e.By, Reason: e.Reason})
+		entry := &assentv1.AuditEntry{
+			At: timestamp(e.At), Action: e.Action, Subject: e.Subject, Detail: e.Detail, By: e.By, Reason: e.Reason, Count: uint32(e.Count),
+		}
+		for _, c := range e.Changes {
+			entry.Changes = append(entry.Changes, &assentv1.AuditChange{Subject: c.Subject, Detail: c.Detail})
+		}
+		out.Entries = append(out.Entries, entry)
 	}
 	return out
 }

@@ -49,7 +49,7 @@ func (p *problem) statusGRPC() error {
 		}
 		added := addDetail(s, t)
 		if !added {
-			t.Labels, t.Keys, t.KeysOmitted = nil, nil, t.GetKeysOmitted() || len(t.GetKeys()) > 0
+			t.Labels, t.Keys, t.LockedServices, t.KeysOmitted = nil, nil, nil, t.GetKeysOmitted() || len(t.GetKeys()) > 0
 			added = addDetail(s, t)
 		}
 		if !added {

@@ -74,7 +74,7 @@ func sizeOfTransaction(t *rest.Transaction) int {
 	for _, k := range t.Keys {
 		n += keyBytes + len(k.Service) + len(k.Key)
 	}
-	return n + sizeOfNames(t.Releases)
+	return n + sizeOfNames(t.LockedServices) + sizeOfNames(t.Releases)
 }
 
 func sizeOfTransactions(list []rest.Transaction) (n int) {

@@ -18,7 +18,20 @@ type AuditEntry struct {
 	Detail  string    `json:"Detail"`
 	By      string    `json:"By"` // empty if the request was not authenticated
 	Reason  string    `json:"Reason"`
+
+	// OfTransaction is true if the subject is a transaction. Only such entries form bulk actions.
+	OfTransaction bool `json:"-"`
+	// Count is the number of changes if there are several, and otherwise 0. The fields above then describe the latest.
+	Count int `json:"Count,omitzero"`
+	// Changes has the latest changes of a bulk action, newest first. The node that serves the client adds them.
+	Changes []AuditChange `json:"-"`
 }
+
+// AuditChange is one of the changes of a bulk action.
+type AuditChange struct{ Subject, Detail string }
+
+// MaxAuditChanges limits AuditEntry.Changes.
+const MaxAuditChanges = 1000
 
 // AuditQuery selects entries of the audit trail.
 type AuditQuery struct {

@@ -14,4 +14,13 @@ type AuditEntry struct {
 	Detail  string `json:"detail,omitzero"`
 	By      string `json:"by,omitzero"`
 	Reason  string `json:"reason,omitzero"`
+
+	Count   uint32        `json:"count,omitzero"`
+	Changes []AuditChange `json:"changes,omitempty"`
+}
+
+// AuditChange is one of the changes of a bulk action.
+type AuditChange struct {
+	Subject string `json:"subject"`
+	Detail  string `json:"detail,omitzero"`
 }

@@ -108,6 +108,7 @@ var bodies = map[string]struct {
 	"Affected":             {Affected{}, nil},
 	"WayOut":               {Remedy{}, nil},
 
+	"AuditChange":              {AuditChange{}, nil},
 	"AuditEntry":               {AuditEntry{}, nil},
 	"ListAuditEntriesResponse": {AuditList{}, nil},
 	"ListAuditEntriesRequest": {struct {

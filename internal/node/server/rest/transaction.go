@@ -100,6 +100,8 @@ type Transaction struct {
 	KeysOmitted bool              `json:"keys_omitted,omitzero"`
 	Archived    bool              `json:"archived,omitzero"`
 
+	LockedServices []string `json:"locked_services,omitempty"`
+
 	HiddenBranches int `json:"hidden_branches,omitzero"`
 
 	ReadyAt           Time  `json:"ready_at,omitzero"`
