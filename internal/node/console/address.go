@@ -27,14 +27,39 @@ func originOf(text string) string {
 	return scheme + "://" + rest[:strings.IndexAny(rest+"/", "/?#")]
 }
 
+// originsOf returns the distinct origins of a service's URLs. If it has several instances, they are those of one.
+func originsOf(s *wire.Service) (origins []string) {
+	for _, u := range s.URLs() {
+		if origin := originOf(*u); origin != "" && !slices.Contains(origins, origin) {
+			origins = append(origins, origin)
+		}
+	}
+	return origins
+}
+
+// addressOf says in a few words where a service is called.
+func addressOf(s *wire.Service) string {
+	origins := originsOf(s)
+	switch {
+	case len(origins) == 0:
+		return ""
+	case len(origins) > 1 || len(s.Instances) > 1:
+		return origins[0] + " and others"
+	}
+	return origins[0]
+}
+
 func previewAddress(ctx context.Context, v *pageRequest) (view, error) {
 	s, err := v.api.Service(ctx, v.Query.Get("service"))
 	if err != nil {
 		return view{}, err
 	}
 	title := "Change the address of " + s.Name
-	if onlyNamedInstances(&s) {
-		return nothingToDo(title, "Each instance of %s registers its own address. Restart it with the new one.", s.Name)
+	if s.OnlyNamedInstances() {
+		return view{Title: title, Data: &form{
+			Lead:  "Each instance of " + s.Name + " registers its own address. Restart it with the new one.",
+			First: markup(`<a href="%s">See its instances</a>`, link("service", "service", s.Name)),
+		}}, nil
 	}
 	f := &form{
 		Lead: "Use this for a service that has moved with its data. " +
@@ -44,10 +69,9 @@ func previewAddress(ctx context.Context, v *pageRequest) (view, error) {
 	var urls []string
 	for _, u := range urlsOf(&s.ServiceSpec) {
 		urls = append(urls, *u)
-		origin := originOf(*u)
-		if next := (field{Name: origin, Label: "New address to replace " + origin, Value: origin}); !slices.Contains(f.Fields, next) {
-			f.Fields = append(f.Fields, next)
-		}
+	}
+	for _, origin := range originsOf(&s) {
+		f.Fields = append(f.Fields, field{Name: origin, Label: "New address to replace " + origin, Value: origin})
 	}
 	if len(urls) == 0 {
 		return nothingToDo(title, "%s runs inside the nodes, so it has no address.", s.Name)
@@ -65,7 +89,7 @@ func changeAddress(ctx context.Context, v *pageRequest) (flash, error) {
 	if err != nil {
 		return flash{}, err
 	}
-	if onlyNamedInstances(&s) { // the registration would add a nameless instance, which never expires
+	if s.OnlyNamedInstances() { // the registration would add a nameless instance, which never expires
 		return flash{}, reason.New(reason.InvalidField, "restart the instances with their new addresses",
 			"each instance of %s registers its own address", s.Name)
 	}

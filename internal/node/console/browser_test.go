@@ -222,7 +222,7 @@ func (b *tab) withoutScript() {
 
 // Widths of screens.
 const (
-	desktop = 1360
+	desktop = 1280
 	tablet  = 980
 	phone   = 360
 )
@@ -238,8 +238,8 @@ func (b *tab) screen(width int64, scheme string) {
 }
 
 // inspect checks what holds for every page: axe finds nothing on a light desktop and a dark
-// phone, no screen scrolls sideways, and hostile has not become markup. Axe is slow, so the pages share those two
-// screens between them, unless the whole matrix or the pictures are wanted.
+// phone, no screen scrolls sideways, breaks a flag or hides the user, and hostile has not become markup.
+// Axe is slow, so the pages share those two screens between them, unless the whole matrix or the pictures are wanted.
 func (b *tab) inspect(name string) {
 	b.t.Helper()
 	axe, err := os.ReadFile(nodeModule(b.t, "axe-core/axe.min.js"))
@@ -256,6 +256,21 @@ func (b *tab) inspect(name string) {
 		view := fmt.Sprintf("%s-%d", name, s.width)
 		if more := eval[int](b, `document.documentElement.scrollWidth - document.documentElement.clientWidth`); more > 0 {
 			b.t.Errorf("%s scrolls sideways by %d px", view, more)
+		}
+		if broken := eval[string](b, `[...document.querySelectorAll(".ways .said")].filter(e => e.checkVisibility()).flatMap(e => {
+			const texts = document.createTreeWalker(e, NodeFilter.SHOW_TEXT), broken = [];
+			while (texts.nextNode()) for (const flag of texts.currentNode.data.matchAll(/--[a-z-]+/g)) {
+				const range = new Range();
+				range.setStart(texts.currentNode, flag.index);
+				range.setEnd(texts.currentNode, flag.index + flag[0].length);
+				if (range.getClientRects().length > 1) broken.push(flag[0]);
+			}
+			return broken;
+		}).join()`); broken != "" {
+			b.t.Errorf("%s breaks a line inside %s", view, broken)
+		}
+		if eval[bool](b, `!!document.querySelector("[action$=logout]") && !!document.querySelector(".nav") && !document.querySelector("b.who")?.checkVisibility()`) {
+			b.t.Errorf("%s hides who is logged in", view)
 		}
 		if s.width == tablet || *pictures == "" && !slices.Contains(testkit.Sample[int64](len(name), phone, desktop), s.width) {
 			continue

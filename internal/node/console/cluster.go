@@ -20,12 +20,15 @@ type clusterDetail struct {
 	Zoned            bool // some node has a zone
 	Backup           time.Time
 	Pager            pager
+	Buttons          []button
 }
 
 type nodeRow struct {
 	*wire.Member
-	Vitals wire.Vitals
-	Leads  int
+	Vitals  wire.Vitals
+	Leads   int
+	Needed  bool // it is drained, but a quorum needs it
+	Buttons []button
 }
 
 type shardRow struct {
@@ -34,7 +37,8 @@ type shardRow struct {
 	Term      uint64
 	Open      string
 	Followers []follower
-	Movable   bool // another voter could take over as leader
+	Buttons   []button
+	movable   bool // another voter could take over as leader
 }
 
 type follower struct {
@@ -59,20 +63,47 @@ func readCluster(_ context.Context, v *pageRequest) (view, error) {
 		if n.Vitals.Backup.After(d.Backup) {
 			d.Backup = n.Vitals.Backup
 		}
+		n.Needed, n.Buttons = n.Draining && !n.down() && s.Cluster.ShardsThatNeed(n.ID) > 0, v.nodeButtons(&s.Cluster, n.Member)
 		d.Zoned = d.Zoned || n.Zone != ""
 		d.Nodes = append(d.Nodes, n)
 	}
 	var led, leaderless []shardRow
 	for i := range s.Cluster.Shards {
-		if row := d.addShard(&s.Cluster.Shards[i]); row.Leader == nil {
+		row := d.addShard(&s.Cluster.Shards[i])
+		if row.movable {
+			row.Buttons = v.offer("Change leader…", "transfer", "shard", row.Shard)
+		}
+		if row.Leader == nil {
 			leaderless = append(leaderless, row)
 		} else {
 			led = append(led, row)
 		}
 	}
+	if len(d.Nodes) > 1 {
+		d.Buttons = v.offer("Set voters…", "replicas")
+	}
 	d.Leaderless = len(leaderless)
 	d.Shards, d.Pager, err = pageOf(v, slices.Concat(leaderless, led), rowsPerPage, "leaderless first")
 	return view{Title: "Cluster", Data: d}, err
+}
+
+func (v *pageRequest) nodeButtons(c *wire.Cluster, m *wire.Member) (buttons []button) {
+	node := m.Name
+	if slices.ContainsFunc(c.Members, func(other wire.Member) bool { return other.Name == m.Name && other.ID != m.ID }) {
+		node = m.ID // a replacement has taken its name
+	}
+	switch {
+	case m.State == wire.MemberLeaving:
+		return v.offer("Cancel removal…", "undrain", "node", node)
+	case m.Draining:
+		buttons = v.offer("Stop draining…", "undrain", "node", node)
+	case len(c.Members) > 1 && m.State == wire.MemberUp:
+		buttons = v.offer("Drain…", "drain", "node", node)
+	}
+	if len(c.Members) > 1 {
+		buttons = append(buttons, v.offer("Remove…", "remove-node", "node", node)...)
+	}
+	return buttons
 }
 
 func (d *clusterDetail) addShard(s *wire.ShardReplicas) shardRow {
@@ -102,7 +133,7 @@ func (d *clusterDetail) addShard(s *wire.ShardReplicas) shardRow {
 		case !votes:
 			class, notes = "wait", append(notes, "non-voting")
 		case row.Leader != nil && n.State == wire.MemberUp && !n.Draining:
-			row.Movable = true
+			row.movable = true
 		}
 		switch own := n.replica(s.Shard); {
 		case own == nil || ahead == nil:

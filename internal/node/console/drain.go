@@ -20,6 +20,8 @@ func successors(c *wire.Cluster, s *wire.ShardReplicas) []wire.Member {
 type nodeLoad struct {
 	wire.Member
 	replicas, movable, pinned int // a movable shard has a successor, a pinned one has none
+	needed                    int // shards that have no quorum without it
+	stopWarning               string
 }
 
 func (v *pageRequest) queriedNode(ctx context.Context) (nodeLoad, error) {
@@ -33,6 +35,7 @@ func (v *pageRequest) queriedNode(ctx context.Context) (nodeLoad, error) {
 		return nodeLoad{}, reason.New(reason.UnknownMember, "choose one on the Cluster page", "the cluster has no node %.80q", name)
 	}
 	n := nodeLoad{Member: c.Members[at]}
+	n.needed, n.stopWarning = c.ShardsThatNeed(n.ID), c.StopWarning(n.ID)
 	for _, s := range c.Shards {
 		if slices.Contains(s.Voters, n.ID) {
 			n.replicas++
@@ -51,10 +54,14 @@ func (v *pageRequest) queriedNode(ctx context.Context) (nodeLoad, error) {
 func previewDrain(ctx context.Context, v *pageRequest) (view, error) {
 	n, err := v.queriedNode(ctx)
 	if n.Draining {
-		return nothingToDo("Drain "+n.Name, "It is already drained.")
+		return nothingToDo("Drain "+n.Name, "It is already drained. %s", n.stopWarning)
 	}
 	f := &form{Lead: "A drained node leads no shards, so you can stop it without interrupting service.", Button: "Drain " + n.Name}
+	if n.stopWarning != "" {
+		f.Lead, f.Warning = "A drained node leads no shards, but it still votes.", n.stopWarning
+	}
 	f.Effects = []effect{countedEffect(n.movable, "shard gets", "shards get", "a new leader. Open transactions continue.")}
+	f.add(countedEffect(n.needed, "shard stops", "shards stop", "if you stop the node.").withWarning())
 	f.add(countedEffect(n.pinned, "shard has", "shards have", "no other node that could lead now.").withWarning())
 	f.add(countedEffect(n.replicas, "replica stays", "replicas stay", "on the node. It gets no new ones."))
 	return view{Title: f.Button, Data: f}, err
@@ -83,8 +90,12 @@ func undrain(ctx context.Context, v *pageRequest) (flash, error) {
 
 func (v *pageRequest) setDraining(ctx context.Context, draining bool, message, undo string) (flash, error) {
 	n, err := v.queriedNode(ctx)
-	if err == nil {
-		_, err = v.api.DrainMember(ctx, v.Query.Get("node"), draining)
+	if err != nil {
+		return flash{}, err
 	}
-	return flash{Text: message + n.Name + ".", Undo: link(undo, "node", v.Query.Get("node"), "back", v.Back())}, err
+	after, err := v.api.DrainMember(ctx, v.Query.Get("node"), draining)
+	return flash{
+		Text: message + n.Name + ".", More: after.Warning, Critical: after.Warning != "",
+		Undo: link(undo, "node", v.Query.Get("node"), "back", v.Back()),
+	}, err
 }

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -38,9 +39,8 @@ type sharedAdvice struct {
 // viewer is authorized to perform it.
 type remedyView struct {
 	findings.Remedy
-	Label, To string
-	AtOnce    bool // the button acts immediately, without a form
-	Denied    bool
+	button
+	MissingRole string // the role that the viewer would need for the button
 }
 
 // buttons maps each action to its button's label, the page that it links to, and the query parameter that
@@ -58,6 +58,13 @@ var buttons = map[findings.Action]struct{ label, page, parameter string }{
 	findings.ResolveRestored: {"Resolve all…", "resolve", ""},
 	findings.Release:         {"Release…", "release", ""},
 	findings.ShowService:     {"See service", "service", "service"},
+	findings.ShowServices:    {"See services", "services", ""},
+	findings.RemoveService:   {"Remove…", "remove", "service"},
+	findings.SetRate:         {"Declare rate…", "rate", "service"},
+	findings.Undrain:         {"Stop draining…", "undrain", "node"},
+	findings.RemoveNode:      {"Remove…", "remove-node", "node"},
+	findings.SetReplicas:     {"Set voters…", "replicas", "to"},
+	findings.AcceptLoss:      {"Accept the loss…", "accept-loss", ""},
 	findings.ShowCluster:     {"See cluster", "cluster", "node"},
 }
 
@@ -107,9 +114,20 @@ func (v *pageRequest) findingViews(g *findings.Group) (views []findingView) {
 	return views
 }
 
-// LacksRole reports whether the viewer is denied the button of a shared remedy.
-func (f findingView) LacksRole() bool {
-	return slices.ContainsFunc(f.Buttons, func(r remedyView) bool { return r.Denied })
+// MissingRole returns a role that the viewer would need for the button of a shared remedy, or "".
+func (f findingView) MissingRole() (role string) {
+	for _, r := range f.Buttons {
+		role = cmp.Or(role, r.MissingRole)
+	}
+	return role
+}
+
+// ShownCommand returns the remedy's command, unless the console has the same action.
+func (r remedyView) ShownCommand() string {
+	if r.Action != "" {
+		return ""
+	}
+	return r.Command
 }
 
 // Warns reports whether any finding has severity Warning.
@@ -119,35 +137,44 @@ func (p findingsPage) Warns() bool {
 
 func (v *pageRequest) remedyView(f *findings.Finding, r findings.Remedy) remedyView {
 	b, ok := buttons[r.Action]
-	p := v.pages[b.page]
-	if !ok || p == nil {
+	switch {
+	case r.Filter.List != "":
+		return remedyView{Remedy: r, button: button{Label: "See " + string(r.Filter.List), To: listURL(r.Filter)}}
+	case !ok:
 		return remedyView{Remedy: r}
 	}
+	p := v.pages[b.page]
 	var services []string
-	if b.parameter == "service" && r.Action != findings.ShowMessages && r.Action != findings.ShowService {
+	if b.parameter == "service" && p.act != nil {
 		services = []string{r.Target}
 	}
+	if !v.May(p.method, services...) {
+		return remedyView{Remedy: r, MissingRole: v.gate.Role(p.method)}
+	}
+	return remedyView{Remedy: r, button: remedyButton(f, r, p)}
+}
+
+// remedyButton returns the button for a remedy whose action has the page p.
+func remedyButton(f *findings.Finding, r findings.Remedy, p *page) button {
+	b := buttons[r.Action]
 	switch {
-	case !v.May(p.method, services...):
-		return remedyView{Remedy: r, Denied: true}
-		// the service's other branches are healthy
-	case r.Action == findings.Settle && (f.Kind == findings.UndoStuck || f.Kind == findings.NotDelivered):
-		return remedyView{Remedy: r, Label: "Choose a branch…", To: listURL(f.Affected[0].Filter)}
+	case r.Action == findings.Settle && (f.Kind == findings.UndoStuck || f.Kind == findings.NotDelivered): // its other branches are healthy
+		return button{Label: "Choose a branch…", To: listURL(f.Affected[0].Filter)}
 	case r.Action == findings.Settle && f.Kind == findings.MessageFailing:
-		return remedyView{Remedy: r, Label: "Choose a message…", To: listURL(f.Affected[0].Filter)}
+		return button{Label: "Choose a message…", To: listURL(f.Affected[0].Filter)}
 	case r.Action == findings.Repair:
 		id, branch, _ := strings.Cut(r.Target, "/")
-		return remedyView{Remedy: r, Label: b.label, To: link(p.name, "id", id, "branch", branch)}
+		return button{Label: b.label, To: link(p.name, "id", id, "branch", branch)}
 	case r.Action == findings.ShowMessages:
-		return remedyView{Remedy: r, Label: b.label, To: link(p.name, "state", wire.ListFailing, "service", r.Target)}
+		return button{Label: b.label, To: link(p.name, "state", wire.ListFailing, "service", r.Target)}
 	case r.Action == findings.ResolveRestored:
-		return remedyView{Remedy: r, Label: b.label, To: link(p.name, "state", wire.ListRestored)}
+		return button{Label: b.label, To: link(p.name, "state", wire.ListRestored)}
 	case r.Action == findings.Wake && (f.Kind == findings.Orphan || f.Kind == findings.SweepFailing || f.Kind == findings.CleanupFailing):
-		return remedyView{Remedy: r, Label: "Sweep now", To: link(p.name, "service", r.Target, "sweep", "yes"), AtOnce: true}
+		return button{Label: "Sweep now", To: link(p.name, "service", r.Target, "sweep", "yes"), AtOnce: true}
 	case r.Action == findings.Resolve && f.Kind == findings.Hazard && f.TotalAffected() > 1:
-		return remedyView{Remedy: r, Label: "Resolve all…", To: link(p.name, "service", f.Subject)}
+		return button{Label: "Resolve all…", To: link(p.name, "service", f.Subject)}
 	}
-	return remedyView{Remedy: r, Label: b.label, To: link(p.name, b.parameter, r.Target), AtOnce: p.read == nil}
+	return button{Label: b.label, To: link(p.name, b.parameter, r.Target), AtOnce: p.read == nil}
 }
 
 // listURL returns the URL of the page that lists what the filter selects.

@@ -25,7 +25,7 @@ func passingChecks(s *findings.Snapshot) (checks []check) {
 	}
 	c := &s.Cluster
 	all(len(s.Services), slices.ContainsFunc(s.Services, func(v wire.Service) bool {
-		return failing(&v.Health) || v.Health.FailingMessages+v.Health.FailingChecks > 0
+		return anyCallFails(&v.Health)
 	}), "Services without failures", findings.ServiceSilent)
 	anyDown := slices.ContainsFunc(c.Members, func(m wire.Member) bool { return m.State == wire.MemberDown })
 	all(len(c.Members), anyDown, "Nodes up", findings.NodeDown)

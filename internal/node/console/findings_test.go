@@ -72,3 +72,5 @@ func TestManyFindingsShareTheirAdviceAndKeepTheirButtons(t *testing.T) {
 	b.click("warning-2 has not responded")
 	b.inspect("findings-shared")
 }
+
+func (*diagnosed) Role(string) string { return "register" }

@@ -13,6 +13,8 @@ type flash struct {
 	ServiceError string `json:"Said"`
 	Critical     bool   `json:"Grave"`
 	Undo         string // URL of the form that reverts the action
+	// WhileFailing names a service if the message only reports that it fails. The script removes the message once it has recovered.
+	WhileFailing string `json:",omitzero"`
 
 	Failures []bulkFailure `json:"-"` // shown on a separate page instead of being stored in the cookie
 }

@@ -13,6 +13,7 @@ import (
 // form is the preview of an action: its effects, and the input that the operator must provide.
 type form struct {
 	Lead      string
+	Warning   string        // a danger of the action or of what usually follows it
 	First     template.HTML // a step that the operator should take first
 	Effects   []effect
 	Questions []question

@@ -17,13 +17,13 @@ var templateFuncs = template.FuncMap{
 	"clock":      timeOfDay,
 	"count":      count,
 	"date":       dateAndTime,
-	"heading":    heading,
 	"id":         idLink,
 	"labelPairs": labelPairs,
 	"link":       link,
 	"listOf":     listURL,
 	"number":     number,
 	"plural":     plural,
+	"unbroken":   unbroken,
 	"span":       formatDuration,
 }
 
@@ -48,13 +48,16 @@ func markup(format string, texts ...string) template.HTML {
 	return template.HTML(fmt.Sprintf(format, escaped...))
 }
 
-// heading renders text so that lines do not break inside hyphenated names.
-func heading(text string) (html template.HTML) {
-	for word := range strings.FieldsFuncSeq(text, func(r rune) bool { return r == ' ' }) {
+// unbroken renders text so that lines do not break at the hyphens of names and flags.
+func unbroken(text string) (html template.HTML) {
+	for i, word := range strings.Split(text, " ") {
+		if i > 0 {
+			html += " "
+		}
 		if strings.Contains(word, "-") {
-			html += markup(`<span class="name">%s</span> `, word)
+			html += markup(`<span class="name">%s</span>`, word)
 		} else {
-			html += markup("%s ", word)
+			html += markup("%s", word)
 		}
 	}
 	return html

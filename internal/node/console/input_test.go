@@ -37,7 +37,7 @@ func TestLargeJWTIsSplitAcrossCookies(t *testing.T) {
 		b.open(w.console + "login")
 		b.fill("token", token)
 		b.use("Log in")
-		b.see(name + ", at node n1")
+		b.see("Logged in as " + name)
 	}
 	logIn(jwt, "sso#shop")
 	logIn(w.tokens["read"], "read") // replaces all parts of the cookie

@@ -16,7 +16,12 @@ type layoutData struct {
 	Node            string
 	Urgent          int    // number of critical findings
 	Open, Upgrading string // names of the nodes that are unprotected, and of those with --accept-plain
+	Failing         string // names of the services whose calls fail, separated by spaces; see flash.WhileFailing
+	Others          []otherConsole
 }
+
+// otherConsole is the current page at another node, for when this node stops responding.
+type otherConsole struct{ Node, URL string }
 
 type tab struct {
 	Name, Label string
@@ -43,7 +48,17 @@ func (v *pageRequest) Frame() (f layoutData) {
 	nodes := map[string][]string{}
 	for _, m := range v.snapshot.Cluster.Members {
 		nodes[m.Protection] = append(nodes[m.Protection], m.Name)
+		if m.Name != f.Node && m.HTTP != "" && m.State != wire.MemberDown {
+			f.Others = append(f.Others, otherConsole{m.Name, strings.TrimSuffix(m.HTTP, "/") + Path + v.Here()})
+		}
 	}
+	var names []string
+	for i := range v.snapshot.Services {
+		if s := &v.snapshot.Services[i]; anyCallFails(&s.Health) {
+			names = append(names, s.Name)
+		}
+	}
+	f.Failing = strings.Join(names, " ")
 	f.Open, f.Upgrading = strings.Join(nodes[wire.ProtectionNone], ", "), strings.Join(nodes[wire.ProtectionUpgrading], ", ")
 	return f
 }

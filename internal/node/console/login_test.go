@@ -93,7 +93,7 @@ func TestLinkFromAnotherSiteKeepsTheLogin(t *testing.T) {
 	b.fill("token", w.tokens["read"])
 	b.use("Log in")
 	follow()
-	b.see("read, at node n1")
+	b.see("Logged in as read")
 }
 
 func TestActionsNeedTheirRoleAndOrigin(t *testing.T) {
@@ -105,6 +105,7 @@ func TestActionsNeedTheirRoleAndOrigin(t *testing.T) {
 		"ask?service=bank-b", "address?service=bank-b", "settle?service=bank-b", "rollback?id=" + waiting,
 		"remove?service=bank-b", "resolve", "drain?node=n1", "undrain?node=n1", "transfer?shard=0",
 		"retry?branch=1&id=" + ids[0], "drop?branch=1&id=" + ids[0], "repair?branch=2&id=" + ids[0], "release?back=cluster",
+		"republish?branch=1&id=" + ids[0], "rate?service=bank-b", "accept-loss?back=cluster", "remove-node?node=n1", "replicas?to=1",
 	} {
 		for _, form := range []url.Values{nil, form} {
 			if r := w.request(page, form); !strings.HasPrefix(r.header.Get("Location"), "login?") {

@@ -91,7 +91,8 @@ func TestMessagesAreListedRetriedAndDropped(t *testing.T) {
 	b.inspect("drop")
 	b.confirm("typo")
 	w.reachBranch(bad, 1, "dropped")
-	w.wantAudit("settle", "", "typo")
+	w.wantAudit("drop", "", "typo")
+	b.arrive(w.console+"audit", "Dropped a message of", "branch 1 at mail dropped")
 
 	b.open(w.console + "transaction?id=" + delayed)
 	b.use("Cancel")

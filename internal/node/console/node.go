@@ -41,11 +41,15 @@ type Operator interface { //nolint:interfacebloat // one method for each form
 	PutService(ctx context.Context, s wire.ServiceSpec) (wire.Service, error)
 	Settle(ctx context.Context, id, branch string, s wire.Settlement) (wire.Transaction, error)
 	RetryBranch(ctx context.Context, id, branch string) (wire.RetryResult, error)
+	RepublishMessage(ctx context.Context, id, branch string) (wire.RetryResult, error)
 	RepairReservation(ctx context.Context, q wire.Repair) (wire.Repaired, error)
 	Rollback(ctx context.Context, id string) (wire.Transaction, error)
 	Resolve(ctx context.Context, id string, r wire.Resolution) (wire.Transaction, error)
 	ReleaseCluster(ctx context.Context) (wire.Cluster, error)
 	DrainMember(ctx context.Context, name string, draining bool) (wire.Cluster, error)
+	RemoveMember(ctx context.Context, name string) (wire.Cluster, error)
+	SetReplicas(ctx context.Context, replicas int) (wire.Cluster, error)
+	AcceptHistoryLoss(ctx context.Context) ([]wire.NodeHistory, error)
 	TransferShard(ctx context.Context, shard uint32, to string) (wire.Cluster, error)
 }
 
@@ -55,6 +59,8 @@ type Gate interface {
 	Enter(r *http.Request, method string) (ctx context.Context, viewer Viewer, leave func(), err error)
 	// WithReason attaches the operator's reason to the calls that are made with the returned context.
 	WithReason(ctx context.Context, why string) (context.Context, error)
+	// Role names the role that an API method requires, such as "register or operate".
+	Role(method string) string
 	// Explain converts err to the error and HTTP status that the API would return.
 	Explain(err error) (*reason.Error, int)
 }

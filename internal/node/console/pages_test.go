@@ -143,6 +143,7 @@ func TestPagesShowFailuresWaitsAndHazards(t *testing.T) {
 		{"", "transaction?id=" + d.refused, "Aborted: stock voted no", hostile},
 		{"", "transaction?id=" + d.waiting[0], "Waiting for bank-b/" + hostile, "Roll back"},
 		{"waits", "waits", "29 transactions are blocked by 1 other", "bank-b has not acknowledged it. Blocks 29", hostile, "bank-a/accounts/6", "22 more"},
+		{"", "search?q=" + d.hazard[30:], "enter at least its last 8 characters"},
 		{"", "waits?service=stock", "No transaction is waiting"},
 		{"deadlocks", "deadlocks", "waited for bank-a/" + hostile, "waited for bank-a/accounts/12"},
 		{"services", "services", "4 services are registered. 2 are failing", "oldest", "secret-words", longName},

@@ -16,7 +16,7 @@ func previewRemove(ctx context.Context, v *pageRequest) (view, error) {
 	if err != nil {
 		return view{}, err
 	}
-	title := "Remove " + s.Name
+	title := "Drain and remove " + s.Name
 	if s.State != wire.ServiceActive {
 		return nothingToDo(title, "%s has already stopped accepting new work.", s.Name)
 	}

@@ -42,5 +42,9 @@ func repair(ctx context.Context, v *pageRequest) (flash, error) {
 	}
 	q := wire.Repair{ID: v.Query.Get("id"), Branch: v.Query.Get("branch"), Discard: method == "discard", Reason: v.Typed("reason")}
 	r, err := v.api.RepairReservation(ctx, q)
-	return flash{Text: r.Result.Text(), ServiceError: r.Error, Critical: !r.Result.Fulfills(q.Discard)}, err
+	t := flash{Text: r.Result.Text(), ServiceError: r.Error, Critical: !r.Result.Fulfills(q.Discard)}
+	if r.Result == wire.RepairRejected { // after an unknown result, the warning must stay: the service may recover by confirming
+		t.WhileFailing = v.queriedService(&r.Transaction)
+	}
+	return t, err
 }

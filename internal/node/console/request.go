@@ -30,8 +30,8 @@ type pageRequest struct {
 	Problem    *reason.Error // why the form was rejected
 }
 
-// May reports whether the viewer may call the API method. Templates use it to decide which actions to offer:
-// {{if $.May "WakeService" .Name}}.
+// May reports whether the viewer may call the API method. Templates can use it too:
+// {{if $.May "ReleaseCluster"}}.
 func (v *pageRequest) May(method string, services ...string) bool {
 	return v.Viewer.Allowed != nil && v.Viewer.Allowed(method, services...)
 }
@@ -47,22 +47,20 @@ func (v *pageRequest) Root() string {
 	return strings.Repeat("../", strings.Count(strings.TrimPrefix(v.r.URL.EscapedPath(), Path), "/"))
 }
 
-// Form returns the URL of a form that redirects back to the current page: {{$.Form "drain" "node" .Name}}.
+// Form returns the URL of a form that redirects back to the current page: Form("drain", "node", name).
 // The forms and their parameters are:
 //
-//	ask       service (POST only)
-//	address   service
-//	remove    service
-//	settle    service, or id and branch
-//	retry     id and branch (POST only)
-//	drop      id and branch
-//	remove-instance  service and instance
-//	rollback  id
-//	resolve   id, service, state=restored, or nothing for all
-//	release
-//	drain     node
-//	undrain   node
-//	transfer  shard
+//	ask (POST only), address, rate, remove  service
+//	remove-instance                         service and instance
+//	settle                                  service, or id and branch
+//	retry (POST only), drop, republish      id and branch
+//	repair                                  id and branch
+//	rollback                                id
+//	resolve                                 id, service, state=restored, or nothing for all
+//	drain, undrain, remove-node             node
+//	transfer                                shard
+//	replicas                                optionally to
+//	release, accept-loss
 func (v *pageRequest) Form(name string, pairs ...any) string {
 	return link(name, append(pairs, "back", v.Here())...)
 }

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -12,7 +13,9 @@ import (
 // servicePage is the data of the page that shows one service's instances and declared operations.
 type servicePage struct {
 	wire.Service
-	Declared []declaredRow
+	Declared      []declaredRow
+	Address, Rate string
+	Buttons       []button
 }
 
 type declaredRow struct {
@@ -46,10 +49,29 @@ func readService(ctx context.Context, v *pageRequest) (view, error) {
 	if err != nil {
 		return view{}, err
 	}
-	return view{Title: s.Name, Data: servicePage{s, declaredRows(&s)}}, nil
+	d := servicePage{Service: s, Declared: declaredRows(&s), Address: addressOf(&s)}
+	if rate := s.DeclaredRate(); rate > 0 {
+		d.Rate = formatRate(rate)
+	}
+	d.Buttons = slices.Concat(v.serviceButtons(&s), v.offer("Declare rate…", "rate", "service", s.Name))
+	return view{Title: s.Name, Data: d}, nil
 }
 
-// Details returns the text of the link to the service's own page, or "" if that page would be empty.
+// serviceButtons returns the actions that both the list of services and a service's page offer.
+func (v *pageRequest) serviceButtons(s *wire.Service) (buttons []button) {
+	if failing(&s.Health) {
+		buttons = v.offer("Retry now", "ask", "service", s.Name)
+	}
+	if !s.OnlyNamedInstances() && len(originsOf(s)) > 0 {
+		buttons = append(buttons, v.offer("Change address…", "address", "service", s.Name)...)
+	}
+	if s.State == wire.ServiceActive {
+		buttons = append(buttons, v.offer("Drain and remove…", "remove", "service", s.Name)...)
+	}
+	return buttons
+}
+
+// Details returns the text of the link to the service's own page.
 func (s serviceRow) Details() string {
 	var parts []string
 	if n := len(s.Instances); n > 0 {
@@ -58,12 +80,7 @@ func (s serviceRow) Details() string {
 	if n := s.CountDeclarations(); n > 0 {
 		parts = append(parts, count(n, "operation", "operations"))
 	}
-	return strings.Join(parts, ", ")
-}
-
-// onlyNamedInstances reports whether the service has no nameless instance.
-func onlyNamedInstances(s *wire.Service) bool {
-	return len(s.Instances) > 0 && !slices.ContainsFunc(s.Instances, func(v wire.Instance) bool { return v.Name == wire.Nameless })
+	return cmp.Or(strings.Join(parts, ", "), "Details")
 }
 
 func instanceLabel(name string) string {

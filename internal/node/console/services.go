@@ -21,6 +21,7 @@ type serviceList struct {
 type serviceRow struct {
 	*wire.Service
 	finding *findings.Brief // the service's most severe finding, or nil
+	Buttons []button
 }
 
 // failureLabels replace the label of a service to which all calls fail, by the cause of the latest failure.
@@ -28,6 +29,11 @@ var failureLabels = map[failure.Cause]string{failure.NoResponse: "Unresponsive",
 
 // failing reports whether the latest call failed. A service that responds with 202 is working.
 func failing(h *wire.ServiceHealth) bool { return h.Failures > 0 && h.Cause != failure.InProgress }
+
+// anyCallFails is like failing, but includes messages and checks that fail while other calls succeed.
+func anyCallFails(h *wire.ServiceHealth) bool {
+	return failing(h) || h.FailingMessages+h.FailingChecks > 0
+}
 
 // Failing reports whether the latest call failed.
 func (s serviceRow) Failing() bool { return failing(&s.Health) }
@@ -61,11 +67,17 @@ func (s serviceRow) state() (rank int, class, label string) {
 	return 3, "done", "Responding"
 }
 
-// Badge renders the service's health.
+// Badge renders the service's health, and its state unless that is active.
 func (s serviceRow) Badge() template.HTML {
 	_, class, label := s.state()
+	if state := codeLabel(s.State); s.State != wire.ServiceActive && label != state {
+		return badge(class, label) + " " + badge("wait", state)
+	}
 	return badge(class, label)
 }
+
+// Address says where the service is called.
+func (s serviceRow) Address() string { return addressOf(s.Service) }
 
 func readServices(_ context.Context, v *pageRequest) (view, error) {
 	s, err := v.snapshotWith("services")
@@ -82,7 +94,7 @@ func readServices(_ context.Context, v *pageRequest) (view, error) {
 	wanted := v.Query.Get("name")
 	var ranks [5][]serviceRow // each rank stays sorted by name, so that rows do not move on refresh
 	for i := range s.Services {
-		row := serviceRow{&s.Services[i], worst[s.Services[i].Name]}
+		row := serviceRow{Service: &s.Services[i], finding: worst[s.Services[i].Name]}
 		if row.Failing() {
 			d.Failing++
 		}
@@ -92,5 +104,8 @@ func readServices(_ context.Context, v *pageRequest) (view, error) {
 		}
 	}
 	d.Rows, d.Pager, err = pageOf(v, slices.Concat(ranks[:]...), rowsPerPage, "unhealthy first")
+	for i := range d.Rows {
+		d.Rows[i].Buttons = v.serviceButtons(d.Rows[i].Service)
+	}
 	return view{Title: "Services", Data: d}, err
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"html/template"
 	"strings"
-	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
@@ -152,96 +151,4 @@ func previewSettleBranch(ctx context.Context, v *pageRequest) (view, error) {
 			t.ID+"/"+b.ID+"/do")
 	}
 	return view{Title: title, Data: f}, nil
-}
-
-func settle(ctx context.Context, v *pageRequest) (t flash, err error) {
-	outcomes := map[*pendingKind]string{}
-	for _, d := range pendingKinds {
-		if v.Typed(d.Name+".branches") != "" {
-			if outcomes[d], err = v.answerTo(d.question); err != nil {
-				return t, err
-			}
-		}
-	}
-	service, aborted, settled := v.Query.Get("service"), 0, 0
-	if service != "" {
-		if aborted, err = v.abortUndecided(ctx, service, &t); err != nil {
-			return t, err
-		}
-	}
-	for _, d := range pendingKinds {
-		if outcomes[d] != postponed {
-			settled += v.forEach(ctx, strings.Fields(v.Typed(d.Name+".branches")), &t, func(id, branch string) error {
-				return v.settleBranch(ctx, id, branch, d, outcomes[d])
-			})
-		}
-	}
-	t.Text = "You settled " + count(settled, "branch", "branches")
-	if aborted > 0 {
-		t.Text += " and rolled back " + count(aborted, "transaction", "transactions")
-	}
-	t.Text += "."
-	if service != "" {
-		t.More = v.remainingWork(ctx, service)
-	}
-	return t, nil
-}
-
-func (v *pageRequest) settleBranch(ctx context.Context, id, branch string, d *pendingKind, outcome string) error {
-	s := wire.Settlement{Outcome: outcome, Reason: v.Typed("reason"), Force: v.Typed(forceQuestion.Name) == "yes"}
-	_, err := v.api.Settle(ctx, id, branch, s)
-	// An undecided one-phase transaction must be rolled back before it can be settled. The rollback only has
-	// to reach the log, so wait briefly and retry with a growing timeout.
-	for wait := 100 * time.Millisecond; d == pendingDecision && hasReason(err, reason.NotDecided) && wait < 2*rollbackTimeout; wait *= 2 {
-		_, _ = v.rollBackWithin(ctx, id, wait) // the next Settle reveals whether this took effect
-		_, err = v.api.Settle(ctx, id, branch, s)
-	}
-	return err
-}
-
-// abortUndecided rolls back the undecided transactions listed in the form and returns how many succeeded.
-// They would otherwise acquire the freed locks and get stuck on the same service.
-func (v *pageRequest) abortUndecided(ctx context.Context, service string, t *flash) (n int, err error) {
-	s, err := v.api.Service(ctx, service)
-	if err != nil {
-		return 0, err
-	}
-	if !failing(&s.Health) {
-		return 0, reason.New(reason.StillAnswers, "nothing was changed", "the service is responding again")
-	}
-	for _, state := range undecidedStates {
-		n += v.forEach(ctx, strings.Fields(v.Typed(string(state))), t, func(id, _ string) error {
-			// The form's ids come from the browser, and a check may have become pending since the preview.
-			if open, err := v.api.Transaction(ctx, id); err != nil {
-				return err
-			} else if pendingCheck(&open) != nil {
-				return reason.New(reason.NotDecided, "look up its client's local transaction, then decide it on its page",
-					"it has a check, so it was not rolled back")
-			}
-			aborted, err := v.rollBackWithin(ctx, id, rollbackTimeout)
-			for _, b := range aborted.Branches {
-				if err == nil && b.Service == service && pendingKindOf(&aborted, &b) == pendingRollback {
-					err = v.settleBranch(ctx, id, b.ID, pendingRollback, "rolled_back")
-				}
-			}
-			return err
-		})
-	}
-	return n, nil
-}
-
-// remainingWork returns a message that says what is still open at the service, or "" if that cannot be read.
-func (v *pageRequest) remainingWork(ctx context.Context, service string) string {
-	o, err := v.openWorkAt(ctx, service)
-	switch {
-	case err != nil:
-		return ""
-	case len(o.ids) == 0 && len(o.withCheck) > 0:
-		return count(len(o.withCheck), "transaction with a check is", "transactions with a check are") +
-			" still open at " + service + ". " + pendingCheckAdvice
-	case len(o.ids) == 0:
-		return "The locks are released, and nothing is open at " + service + ". Next, check the data and resolve what you settled."
-	}
-	return count(len(o.ids), "transaction is", "transactions are") + " still open at " + service +
-		". If new ones keep coming, stop its clients or remove the service, then settle again."
 }

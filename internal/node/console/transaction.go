@@ -13,6 +13,8 @@ import (
 type transactionDetail struct {
 	statusSummary
 	Timeline timeline
+	KeyRows  []keyRow
+	Resolve  []button
 	Parts    []branchDetail // failing branches and open hazards first
 	Behind   int            // number of transactions that wait for this one, directly or indirectly
 }
@@ -20,7 +22,7 @@ type transactionDetail struct {
 type branchDetail struct {
 	branch
 	Values  []branchValue
-	Message bool // an after-commit action that has not been delivered
+	Buttons []button
 }
 
 func readTransaction(ctx context.Context, v *pageRequest) (view, error) {
@@ -36,7 +38,8 @@ func readTransaction(ctx context.Context, v *pageRequest) (view, error) {
 	if err != nil {
 		return view{}, err
 	}
-	d := &transactionDetail{statusSummary: summarizeStatus(&t), Timeline: timelineOf(&t, v.Now)}
+	d := &transactionDetail{statusSummary: summarizeStatus(&t), Timeline: timelineOf(&t, v.Now), KeyRows: keyRows(&t)}
+	d.Resolve = v.resolveButton(d.statusSummary)
 	if t.Ended.IsZero() || t.Hazard {
 		if w := forestOf(v.snapshot.Waits.Locks).byID[t.ID]; w != nil {
 			d.Behind = w.Behind
@@ -45,7 +48,7 @@ func readTransaction(ctx context.Context, v *pageRequest) (view, error) {
 	var healthy []branchDetail
 	used := 0
 	for i := range t.Branches {
-		b := branchDetail{branch: branch{&t.Branches[i]}, Message: pendingKindOf(&t, &t.Branches[i]) == pendingAction}
+		b := branchDetail{branch: branch{&t.Branches[i]}, Buttons: v.branchButtons(&t, branch{&t.Branches[i]})}
 		add := func(name string, values ...[]byte) {
 			if value := valueOf(name, &used, values...); value.Text != "" || value.Truncated {
 				b.Values = append(b.Values, value)
@@ -54,7 +57,7 @@ func readTransaction(ctx context.Context, v *pageRequest) (view, error) {
 		add("Payloads", b.Payloads...)
 		add("Results", b.Results...)
 		add("Result", b.Result)
-		if b.Failing() || b.openHazard() {
+		if b.Failing() || b.openHazard() || b.unchecked() {
 			d.Parts = append(d.Parts, b)
 		} else {
 			healthy = append(healthy, b)
@@ -64,7 +67,41 @@ func readTransaction(ctx context.Context, v *pageRequest) (view, error) {
 	return view{Title: "Transaction " + idSuffix(t.ID), Data: d}, nil
 }
 
-// Mode names the mode of one of the transaction's keys.
-func (*transactionDetail) Mode(k wire.ServiceLock) string { return k.Mode.Name() }
+func (v *pageRequest) resolveButton(s statusSummary) []button {
+	if !s.resolvable() {
+		return nil
+	}
+	return v.offer("Resolve…", "resolve", "id", s.ID)
+}
+
+func (v *pageRequest) branchButtons(t *wire.Transaction, b branch) (buttons []button) {
+	add := func(applies bool, label, form string) {
+		if applies {
+			buttons = append(buttons, v.offer(label, form, "id", t.ID, "branch", b.ID)...)
+		}
+	}
+	switch {
+	case pendingKindOf(t, b.Branch) == pendingAction:
+		delayed := b.State == wire.BranchWaiting && b.RetryAt.After(v.Now)
+		add(b.AwaitsResponse(), "Retry now", "retry")
+		add(b.expired(), "Republish…", "republish")
+		add(delayed, "Cancel…", "drop")
+		add(!delayed, "Drop…", "drop")
+		add(true, "Settle manually…", "settle")
+	case b.AwaitsResponse():
+		buttons = v.offer("Retry now", "ask", "service", b.Service)
+		add(b.StuckReservation(), "Repair…", "repair")
+		add(t.Terminal() || t.OnePhase, "Settle manually…", "settle")
+	case b.unchecked(): // settling does not end a reservation, whose confirm or cancel may keep failing
+		add(b.Action == "" && v.failsToEndReservation(b.Service), "Repair…", "repair")
+	}
+	return buttons
+}
+
+func (v *pageRequest) failsToEndReservation(service string) bool {
+	return slices.ContainsFunc(v.snapshot.Services, func(s wire.Service) bool {
+		return s.Name == service && wire.IsReservationFailure(s.Health.LastError)
+	})
+}
 
 func idSuffix(id string) string { return "…" + id[max(len(id)-8, 0):] }

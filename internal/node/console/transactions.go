@@ -76,14 +76,20 @@ type transactionList struct {
 	States                 []stateTab
 	Ages, Withins, Reasons template.HTML
 	Filtered               bool
-	Rows                   []statusSummary
+	Rows                   []transactionRow
 	Pager                  pager
 	Ended                  bool // the state includes transactions that the history may have
 
 	Search   wire.SearchQuery // the labels, key and short id that are searched for, if any
 	Subject  string           // describes them, as in "the label order=4711"
+	Hint     string           // why the search may have found nothing
 	Clear    string           // URL of the same list or search without its filters
 	Coverage *coverage        // nil unless the list includes the history
+}
+
+type transactionRow struct {
+	statusSummary
+	Buttons []button
 }
 
 type stateTab struct {
@@ -162,7 +168,7 @@ func readTransactions(ctx context.Context, v *pageRequest) (view, error) {
 		if readings, err = search.Parse(text); err != nil {
 			return view{}, err
 		}
-		d.Subject, v.SearchText = "the label or key "+text, text
+		d.Subject, d.Hint, v.SearchText = "the label or key "+text, search.Hint(text), text
 	}
 	unbounded := option{"", "Any time"}
 	if d.Subject == "" {
@@ -212,7 +218,8 @@ func readTransactions(ctx context.Context, v *pageRequest) (view, error) {
 	}
 	d.Pager = v.pager(number(len(found.Transactions))+" on this page, "+order, found.NextPageToken)
 	for i := range found.Transactions {
-		d.Rows = append(d.Rows, summarizeStatus(&found.Transactions[i]))
+		s := summarizeStatus(&found.Transactions[i])
+		d.Rows = append(d.Rows, transactionRow{s, v.resolveButton(s)})
 	}
 	var counts map[wire.ListState]tally
 	if !v.static {

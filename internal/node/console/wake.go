@@ -18,12 +18,16 @@ func wakeService(ctx context.Context, v *pageRequest) (flash, error) {
 	case w.Called == 0:
 		return flash{Text: "There is nothing to retry at " + name + " right now."}, nil
 	case w.Responded == 0 && w.Service.Health.Cause == failure.NoResponse:
-		return flash{Text: name + " is still not responding.", ServiceError: w.Error, Critical: true}, nil
+		return flash{Text: name + " is still not responding.", ServiceError: w.Error, Critical: true, WhileFailing: name}, nil
 	case w.Responded == 0:
-		return flash{Text: "Calls to " + name + " still fail.", ServiceError: w.Error, Critical: true}, nil
+		return flash{Text: "Calls to " + name + " still fail.", ServiceError: w.Error, Critical: true, WhileFailing: name}, nil
 	}
-	return flash{
+	t := flash{
 		Text:         fmt.Sprintf("%s responded for %s of %s.", name, number(w.Responded), count(w.Called, "branch", "branches")),
 		ServiceError: w.Error, Critical: w.Responded < w.Called,
-	}, nil
+	}
+	if t.Critical {
+		t.WhileFailing = name
+	}
+	return t, nil
 }

@@ -38,6 +38,7 @@ func (s *Snapshot) branchLimit(v *wire.Service) Finding {
 				Case:    "One transaction has been open much longer than the others",
 				Advice:  "It keeps the others from the spare connections. Find it at the end of this list, and run assent txn rollback ID.",
 				Command: "assent txn list --service " + name + " --state active",
+				Filter:  Filter{List: Transactions, Service: name, State: wire.ListActive},
 			},
 			{Case: "Transactions use services in different orders", Advice: "Have all clients use them in the same order."},
 		},

@@ -60,7 +60,10 @@ func shorten(all []Finding) (listed []Finding) {
 		Kind: Incomplete, Severity: Notice, Subject: omittedSubject, Cause: count(len(all)-len(listed), "more finding") + " are not listed",
 		Outlook: "They are of the same kinds as those above, and appear as those clear.",
 		Remedies: []Remedy{
-			{Case: "Many services are affected", Advice: "Look for a common cause, such as the network.", Command: "assent service list"},
+			{
+				Case: "Many services are affected", Advice: "Look for a common cause, such as the network.",
+				Command: "assent service list", Action: ShowServices,
+			},
 		},
 	})
 }

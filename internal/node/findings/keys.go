@@ -48,6 +48,7 @@ func (s *Snapshot) keysLost() []Finding {
 			Case:    "No client will retry earlier work, or your databases reject duplicates",
 			Advice:  "Accept the loss. A request that repeats a lost key then runs again.",
 			Command: "assent history accept-loss",
+			Action:  AcceptLoss,
 		}},
 	}}
 }

@@ -48,7 +48,10 @@ func memoryLow(v *wire.Vitals) []Finding {
 		},
 	}
 	f.Remedies = []Remedy{
-		{Case: "A service is down or slow", Advice: "Find the one with the backlog, and repair it.", Command: "assent service list"},
+		{
+			Case: "A service is down or slow", Advice: "Find the one with the backlog, and repair it.",
+			Command: "assent service list", Action: ShowServices,
+		},
 		{
 			Case:   "The load has increased",
 			Advice: "Restart the nodes one at a time with more memory. This one's limit is " + size(v.Memory.Limit) + ".",

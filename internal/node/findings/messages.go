@@ -39,11 +39,13 @@ func (s *Snapshot) messagesFailing(v *wire.Service) []Finding {
 				Case:    "A duplicate does less harm than a loss",
 				Advice:  "Publish them all. This needs a Kafka agent.",
 				Command: "assent service expired " + name + " --publish --reason TEXT",
+				Filter:  Filter{List: Transactions, Service: name, State: wire.ListFailing},
 			},
 			{
 				Case:    "They were delivered",
 				Advice:  "Drop them all." + freesQueue(v),
 				Command: "assent service expired " + name + " --drop --reason TEXT",
+				Filter:  Filter{List: Transactions, Service: name, State: wire.ListFailing},
 			},
 		}
 		return []Finding{f}
@@ -96,6 +98,7 @@ func outboxFilling(v *wire.Service) []Finding {
 				Case:    "Messages are not being delivered",
 				Advice:  "See why the oldest ones wait.",
 				Command: "assent txn list --service " + name + " --state outbox --oldest-first",
+				Filter:  Filter{List: Transactions, Service: name, State: wire.ListOutbox},
 			},
 			{Case: "It needs more room", Advice: "Raise --max-outbox-actions and --max-outbox-bytes, restarting one node at a time."},
 		},

@@ -49,6 +49,7 @@ func blockedKeyRemedies(v *wire.Service) []Remedy {
 		Case:    "That transaction is undecided, or its message can be delivered",
 		Advice:  "See what it waits for, and fix that.",
 		Command: "assent txn get " + head,
+		Action:  ShowTransaction, Target: head,
 	}}
 	if v.Health.FailingMessages == 0 {
 		return remedies
@@ -57,6 +58,7 @@ func blockedKeyRemedies(v *wire.Service) []Remedy {
 		Case:    "It has committed, and its message can never succeed",
 		Advice:  "Drop the message, which frees the key.",
 		Command: "assent txn settle " + head + " BRANCH undone --reason TEXT",
+		Action:  ShowTransaction, Target: head,
 	})
 }
 

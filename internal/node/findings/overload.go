@@ -144,6 +144,7 @@ func describeOverload(o *wire.Overload, node string, v *wire.Service) (what stri
 				Case:    "A service's declared rate is the limit",
 				Advice:  "Send less, or give work that can wait a longer timeout. Raise the rate only if its provider allows more.",
 				Command: "assent service put " + o.Service + " --calls-per-second N",
+				Action:  SetRate, Target: o.Service,
 			}
 		}
 		return o.Service + " is overloaded", Remedy{
@@ -153,6 +154,7 @@ func describeOverload(o *wire.Overload, node string, v *wire.Service) (what stri
 	case flow.CauseKey:
 		return "A key of " + o.Service + " is overloaded", Remedy{
 			Case: "A key is overloaded", Advice: "Find it, and then use narrower keys or reservations.", Command: "assent locks --waited",
+			Filter: Filter{List: Waits, Service: o.Service},
 		}
 	case flow.CauseNode:
 		return "Node " + node + " is overloaded", Remedy{

@@ -66,6 +66,7 @@ func callsConflicting(v *wire.Service) Finding {
 				Advice: "Add the parent's key, in the mode exclusive, to the locks of the operation that inserts. " +
 					"On MySQL and MariaDB, the insert takes a shared lock on the parent's row.",
 				Command: "assent txn list --service " + name + " --state aborted",
+				Filter:  Filter{List: Transactions, Service: name, State: wire.ListAborted},
 			},
 			{Case: "Other operations use the same rows", Advice: "Make them lock the same key, exclusively if they write."},
 			{Case: "Another session holds a lock in its database", Advice: "End that session's transaction."},

@@ -105,6 +105,7 @@ func rateRemedy(v *wire.Service) Remedy {
 		Case:    "It has a rate limit",
 		Advice:  "Declare the calls a second that it accepts. Assent then keeps below that rate.",
 		Command: "assent service put " + v.Name + " --calls-per-second N",
+		Action:  SetRate, Target: v.Name,
 	}
 	if rate := v.DeclaredRate(); rate > 0 {
 		w.Case = "Its rate limit is lower than declared, or other clients share it"

@@ -45,6 +45,7 @@ func settledReservationRemedies(service string) []Remedy {
 			Case:    "It was settled",
 			Advice:  "Its confirm or cancel can still run. Find its branch.",
 			Command: "assent txn list --state hazard --service " + service,
+			Filter:  Filter{List: Transactions, Service: service, State: wire.ListHazard},
 		},
 		{Case: "Its statements should run", Advice: "Correct the agent's operations file, then retry.", Command: "assent txn repair ID/BRANCH"},
 		{Case: "You correct its data by hand", Advice: "Discard it first.", Command: "assent txn discard ID/BRANCH --reason TEXT"},

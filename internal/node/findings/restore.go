@@ -22,6 +22,7 @@ func (s *Snapshot) pausedCluster() []Finding {
 				Case:    "The old cluster sent messages after the backup",
 				Advice:  "Drop them here, unless their service deduplicates.",
 				Command: "assent txn list --state outbox",
+				Filter:  Filter{List: Transactions, State: wire.ListOutbox},
 			},
 			{Case: "The old cluster has stopped", Advice: "Release this cluster.", Command: "assent cluster release", Action: Release},
 		},

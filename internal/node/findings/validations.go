@@ -41,5 +41,6 @@ func unsentValidationsRemedy(v *wire.Service) Remedy {
 		Case:    "Its declared rate of " + formatRate(v.DeclaredRate()) + " is the limit",
 		Advice:  "Each message needs two calls. Send less, or spread bursts out. Raise the rate only if its provider allows more.",
 		Command: "assent service put " + v.Name + " --calls-per-second N",
+		Action:  SetRate, Target: v.Name,
 	}
 }

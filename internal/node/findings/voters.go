@@ -48,11 +48,12 @@ func (s *Snapshot) votersMissing() []Finding {
 		f.Severity = Warning
 	}
 	if nodes < want {
+		fewer := fmt.Sprint(max(1, nodes-(nodes+1)%2))
 		f.Remedies = append(f.Remedies,
 			Remedy{Case: "There are too few nodes", Advice: "Add " + count(want-nodes, "node") + ".", Command: "assent cluster add"},
 			Remedy{
 				Case: "The cluster is meant to be smaller", Advice: "Lower the number of voters.",
-				Command: fmt.Sprintf("assent cluster replicas %d", max(1, nodes-(nodes+1)%2)),
+				Command: "assent cluster replicas " + fewer, Action: SetReplicas, Target: fewer,
 			})
 	}
 	if len(f.Remedies) == 0 {

@@ -67,6 +67,8 @@ func (c *caller) allowed(method string, services ...string) bool {
 	return c.Has(roles) && !slices.ContainsFunc(services, func(name string) bool { return !c.Covers(roles, name) })
 }
 
+func (consoleGate) Role(method string) string { return methodNamed(method).rule.roles.String() }
+
 func (consoleGate) WithReason(ctx context.Context, why string) (_ context.Context, err error) {
 	c := *callerOf(ctx)
 	if c.reason, err = operatorReason([]string{url.PathEscape(why)}); err != nil {
@@ -138,6 +140,13 @@ func (a consoleAPI) RetryBranch(ctx context.Context, id, branch string) (wire.Re
 		return wire.RetryResult{}, err
 	}
 	return a.guard.RetryBranch(ctx, id, branch)
+}
+
+func (a consoleAPI) RepublishMessage(ctx context.Context, id, branch string) (wire.RetryResult, error) {
+	if err := cmp.Or(checkID(id), checkBranch(branch)); err != nil {
+		return wire.RetryResult{}, err
+	}
+	return a.guard.RepublishMessage(ctx, id, branch)
 }
 
 func (a consoleAPI) Service(ctx context.Context, name string) (wire.Service, error) {

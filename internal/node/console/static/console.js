@@ -67,7 +67,20 @@ function show(page) {
     const again = focused.isConnected ? focused : controls.find((c) => keyOf(c) === keyOf(focused));
     if (again instanceof HTMLElement || again instanceof SVGElement) again.focus({ preventScroll: true });
   }
+  const failure = document.querySelector("[data-while-failing]");
+  const failing = document.body.getAttribute("data-failing")?.split(" ") ?? [];
+  if (!failing.includes(failure?.getAttribute("data-while-failing") ?? "")) failure?.remove();
   shownAt = Date.now();
+}
+
+/**
+ * Marks the page as out of date, which hides its summaries and shows links to the other nodes. The next update removes the mark.
+ * @param {string} why
+ * @returns {string} why
+ */
+function outdated(why) {
+  document.body.classList.add("outdated");
+  return why;
 }
 
 /** @returns {Promise<string>} why the page was not refreshed; empty if there is nothing to report */
@@ -76,7 +89,7 @@ async function load() {
   if (answer.redirected) return "You are no longer logged in. Reload to log in again.";
   const page = new DOMParser().parseFromString(await answer.text(), "text/html");
   if (!answer.ok || !page.body.hasAttribute("data-live")) {
-    return page.getElementById("error")?.textContent ?? `The node responded with status ${answer.status}.`;
+    return outdated(page.getElementById("error")?.textContent ?? `The node responded with status ${answer.status}.`);
   }
   if (getSelection()?.isCollapsed === false) return "Updates are paused while text is selected.";
   if (!pressed) show(page);
@@ -96,7 +109,7 @@ async function refresh() {
   if (document.hidden) return;
   if (!busy) {
     busy = true;
-    trouble = await load().catch(() => "The node is not responding.");
+    trouble = await load().catch(() => outdated("The node is not responding."));
     busy = false;
   }
   tellAge();
