@@ -22,6 +22,15 @@ func (a *agency) shows(series, want string) {
 	a.await(series+" "+want, func() any { return series + " " + strconv.FormatFloat(a.metric(series), 'f', -1, 64) })
 }
 
+// exports waits until the metrics have a service's finding, or no longer have it.
+func (a *agency) exports(kind, service string, want bool) {
+	a.Helper()
+	a.await(strconv.FormatBool(want), func() any {
+		_, found := testkit.LookupMetric(testkit.Get(a, a.m.URL()+"/metrics"), "assent_finding", `kind="`+kind+`"`, `service="`+service+`"`)
+		return found
+	})
+}
+
 // Only the service that has not acknowledged is blamed, by its oldest decision.
 func TestInDoubtIsAttributedToTheUnacknowledgedService(t *testing.T) {
 	a := newAgency(t)
@@ -32,26 +41,24 @@ func TestInDoubtIsAttributedToTheUnacknowledgedService(t *testing.T) {
 		ids = append(ids, a.submit(pay, book, car))
 		a.reaches(ids[len(ids)-1], "aborting ACTION_REFUSED: rolled_back stuck refused")
 	}
-	a.await("true", func() any { return a.metric(`service_failing_seconds{cause="silent",service="hotel"}`) > 0 })
+	a.exports("undo_stuck", "hotel", true)
 	a.await("true", func() any { return a.metric(`service_in_doubt_age_seconds{service="hotel"}`) > 0 })
-	a.shows(`service_failing_seconds{cause="refusing",service="hotel"}`, "0")
-	for _, name := range []string{"in_doubt", "stuck_undos", "waiting_branches"} {
-		a.shows("service_"+name+`{service="hotel"}`, "3")
-		a.shows("service_"+name+`{service="bank"}`, "0")
-	}
+	a.shows(`service_in_doubt{service="hotel"}`, "3")
+	a.shows(`service_in_doubt{service="bank"}`, "0")
 	a.post("/"+ids[0]+"/branches/2:settle", `{"outcome":"undone","reason":"seen"}`)
 	oldest, _ := a.m.Transaction(t.Context(), ids[1])
 	if s, err := a.m.Service(t.Context(), "hotel"); err != nil || s.Health.InDoubt != 2 || !s.Health.InDoubtSince.Equal(oldest.Decided) {
 		t.Errorf("%+v, %v; want 2 since %v", s.Health, err, oldest.Decided)
 	}
 	a.fail("/cancel", 0)
-	for _, series := range []string{"in_doubt{", "in_doubt_age_seconds{", "stuck_undos{", `failing_seconds{cause="silent",`} {
+	for _, series := range []string{"in_doubt{", "in_doubt_age_seconds{"} {
 		a.shows("service_"+series+`service="hotel"}`, "0")
 	}
+	a.exports("undo_stuck", "hotel", false)
 
 	a.fail("/commit", 401)
 	a.submit(pay, book)
-	a.await("true", func() any { return a.metric(`service_failing_seconds{cause="refusing",service="bank"}`) > 0 })
+	a.exports("service_refusing", "bank", true)
 	a.shows(`service_in_doubt{service="bank"}`, "1")
 }
 

@@ -91,7 +91,7 @@ func TestSettledAsDecidedIsDistinctFromHazard(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	o.meters("settled", map[string]float64{"hazards_open": 3, "hazards_settled_as_decided": 2})
+	o.meters("settled", map[string]float64{"hazards_open": 3})
 	page, err := o.driver.Transactions(t.Context(), wire.ListQuery{State: "hazard", Hazard: true, PageSize: 1})
 	if err != nil || len(page.Transactions) != 1 || page.Transactions[0].ID != last || page.NextPageToken != "" {
 		t.Errorf("list = %+v, %v; want only the last transaction", page, err)
