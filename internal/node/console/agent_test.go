@@ -79,7 +79,7 @@ func TestAgentsStuckReservationsAreDiscardedAndRepaired(t *testing.T) {
 
 	repaired := credit("7")
 	confirmRow("1")
-	b.arrive(w.console, "bank has been failing to end a reservation")
+	b.arrive(w.console, "Critical", "bank has been failing to end a reservation") // becoming critical moves its buttons
 	b.inspect("stuck-reservation")
 	testkit.Await(t, "the repair uses the corrected file", func() bool { // the agent may not have reloaded it yet
 		b.open(w.console)

@@ -94,7 +94,7 @@ func TestFailureIsShownOnlyWhileItLasts(t *testing.T) {
 	b.arrive(w.console+"services?name=bank-b", "Retry now")
 	b.use("Drain and remove")
 	b.confirm("retired")
-	b.await(`/Failing\s+Draining/.test(document.getElementById("s-bank-b")?.innerText)`)
+	b.await(`/Draining\s+Failing/.test(document.getElementById("s-bank-b")?.innerText)`)
 	b.use("Retry now")
 	asOf := b.text(".as-of time")
 	b.await(`document.querySelector(".as-of time").innerText != %q`, asOf)

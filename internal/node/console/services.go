@@ -67,11 +67,11 @@ func (s serviceRow) state() (rank int, class, label string) {
 	return 3, "done", "Responding"
 }
 
-// Badge renders the service's health, and its state unless that is active.
+// Badge renders the service's state, unless that is active, and its health.
 func (s serviceRow) Badge() template.HTML {
 	_, class, label := s.state()
 	if state := codeLabel(s.State); s.State != wire.ServiceActive && label != state {
-		return badge(class, label) + " " + badge("wait", state)
+		return badge("wait", state) + " " + badge(class, label)
 	}
 	return badge(class, label)
 }
