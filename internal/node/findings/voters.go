@@ -48,12 +48,12 @@ func (s *Snapshot) votersMissing() []Finding {
 		f.Severity = Warning
 	}
 	if nodes < want {
-		fewer := fmt.Sprint(max(1, nodes-(nodes+1)%2))
+		fewer := max(1, nodes-(nodes+1)%2)
 		f.Remedies = append(f.Remedies,
 			Remedy{Case: "There are too few nodes", Advice: "Add " + count(want-nodes, "node") + ".", Command: "assent cluster add"},
 			Remedy{
 				Case: "The cluster is meant to be smaller", Advice: "Lower the number of voters.",
-				Command: "assent cluster replicas " + fewer, Action: SetReplicas, Target: fewer,
+				Command: fmt.Sprintf("assent cluster replicas %d", fewer), Action: SetReplicas, Target: fmt.Sprint(fewer),
 			})
 	}
 	if len(f.Remedies) == 0 {
