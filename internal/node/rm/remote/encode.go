@@ -18,12 +18,8 @@ func encode(c *rm.Call) []byte {
 	case c.Phase == rm.List:
 		return nil
 	}
-	var out bytes.Buffer
-	encoder := json.NewEncoder(&out)
-	encoder.SetEscapeHTML(false)
 	body := newCallBody(c)
-	_ = encoder.Encode(body) //nolint:errchkjson // strings, numbers and booleans cannot fail
-	encoded := bytes.TrimSuffix(out.Bytes(), []byte("\n"))
+	encoded, _ := json.Marshal(body) //nolint:errchkjson // strings, numbers and booleans cannot fail
 	if body.workFields == nil || len(c.Operations) == 0 {
 		return encoded
 	}
