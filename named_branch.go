@@ -62,21 +62,21 @@ func (b *namedBranch) covers(l Lock) bool {
 
 // namedBranches has the named branches of one attempt. Its methods accept nil, which means that there are none.
 //
-// The first branch takes its place in its pool before the begin, as an Own that is the first step does before its keys.
-// Otherwise all named branches would compete for the one extra slot that lets the holders of keys finish; see package
-// poollimit. The connection itself is taken only by Own, so an outage of the coordinator ties up none.
+// The first branch takes its connection before the begin, as an Own that is the first step does before its keys; see package
+// poollimit. A slot alone would not do, because local commits need none, and hold their connections while they wait for keys.
 type namedBranches struct {
 	list    []namedBranch
 	started []atomic.Bool
 
-	slotTaken   atomic.Bool // a branch uses the slot, or it has been released
-	releaseSlot func()
+	conn        *sql.Conn
+	connTaken   atomic.Bool // a branch uses conn, or it has been released
+	releaseConn func()
 
 	tickets  []json.RawMessage
 	received time.Time
 }
 
-// reserveBranches waits for the first named branch's slot, for as long as the transaction could take.
+// reserveBranches waits for the first named branch's connection, for as long as the transaction could take.
 func reserveBranches(ctx context.Context, o *options) (*namedBranches, error) {
 	if o.branches == nil {
 		return nil, nil
@@ -87,26 +87,23 @@ func reserveBranches(ctx context.Context, o *options) (*namedBranches, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(max(o.timeout, 0), defaultTimeout))
 	defer cancel()
-	release, err := poollimit.TakeOwnSlot(ctx, list[0].database.DB, false)
+	conn, release, err := poollimit.ConnectOwn(ctx, list[0].database.DB, false)
 	if err != nil {
 		return nil, fmt.Errorf("assent: own branch of %s: wait for a connection: %w", list[0].database.Service, err)
 	}
-	return &namedBranches{list: list, started: make([]atomic.Bool, len(list)), releaseSlot: release}, nil
+	return &namedBranches{list: list, started: make([]atomic.Bool, len(list)), conn: conn, releaseConn: release}, nil
 }
 
-// release gives the slot back, unless a branch has taken it.
+// release gives the connection back, unless a branch has taken it.
 func (n *namedBranches) release() {
-	if n != nil && !n.slotTaken.Swap(true) {
-		n.releaseSlot()
+	if n != nil && !n.connTaken.Swap(true) {
+		n.releaseConn()
 	}
 }
 
-// takeSlot passes the slot to the first branch that uses its pool, and otherwise returns nil.
-func (n *namedBranches) takeSlot(db *sql.DB) (release func()) {
-	if n == nil || db != n.list[0].database.DB || n.slotTaken.Swap(true) {
-		return nil
-	}
-	return n.releaseSlot
+// takeConn reports whether the caller is the first branch that uses conn's pool. That branch must call releaseConn.
+func (n *namedBranches) takeConn(db *sql.DB) bool {
+	return n != nil && db == n.list[0].database.DB && !n.connTaken.Swap(true)
 }
 
 func (n *namedBranches) operations() []ownOperation {

@@ -1,4 +1,4 @@
-// Package poollimit limits the Go client's demand for the application's database connections. TakeOwnSlot admits own
+// Package poollimit limits the Go client's demand for the application's database connections. ConnectOwn admits own
 // branches, and ReserveLimits admits calls of ReserveFirst.
 package poollimit
 
@@ -30,8 +30,21 @@ var poolShares = struct {
 	of map[*sql.DB]*poolShare
 }{of: map[*sql.DB]*poolShare{}}
 
-// TakeOwnSlot waits until an own branch may take a connection of db.
-func TakeOwnSlot(ctx context.Context, db *sql.DB, mayHoldKeys bool) (release func(), err error) {
+// ConnectOwn waits for an own branch's connection.
+func ConnectOwn(ctx context.Context, db *sql.DB, mayHoldKeys bool) (conn *sql.Conn, release func(), err error) {
+	releaseSlot, err := takeOwnSlot(ctx, db, mayHoldKeys)
+	if err != nil {
+		return nil, nil, err
+	}
+	if conn, err = db.Conn(ctx); err != nil {
+		releaseSlot()
+		return nil, nil, err
+	}
+	return conn, func() { _ = conn.Close(); releaseSlot() }, nil
+}
+
+// takeOwnSlot waits until an own branch may take a connection of db.
+func takeOwnSlot(ctx context.Context, db *sql.DB, mayHoldKeys bool) (release func(), err error) {
 	conns := db.Stats().MaxOpenConnections
 	if conns == 0 {
 		return func() {}, nil

@@ -65,6 +65,7 @@ func (s *system) namedBranches(t *testing.T) {
 	for name, test := range map[string]func(*testing.T){
 		"requests": s.namedRequests, "not run": s.namedNotRun, "keys": s.namedKeys, "remaining time": s.namedRemainingTime,
 		"rejected": s.namedRejected, "pool": s.namedPool, "savepoint": s.namedSavepoint, "snapshot": s.namedSnapshot,
+		"other users of the pool": s.namedBesideOtherUsers,
 	} {
 		t.Run(name, test)
 	}
@@ -214,6 +215,24 @@ func (s *system) namedPool(t *testing.T) {
 		})
 	})
 	testkit.NoError(t, err)
+}
+
+// Local commits hold connections outside the pool's slots while they wait for keys. A named branch that took its key first
+// would deadlock with them.
+func (s *system) namedBesideOtherUsers(t *testing.T) {
+	shop := s.boundedShop(t, 3)
+	for range 3 {
+		conn, err := shop.DB.Conn(t.Context())
+		testkit.NoError(t, err)
+		defer conn.Close()
+	}
+	client, log := s.loggedClient(t)
+	_, err := runNamed(t, client, []assent.Option{assent.WithBranch(shop, assent.Exclusive("busy/1")), assent.WithTimeout(50 * time.Millisecond)},
+		func(ctx context.Context, tx *assent.Tx) error { return tx.Own(ctx, shop, statements()) })
+	wantError(t, err, "wait for a connection")
+	if len(log.kinds) > 0 {
+		t.Errorf("requests %q, want none", log.kinds)
+	}
 }
 
 // A named branch sends no step, but a savepoint of the branch around it cannot take it back either.
