@@ -121,7 +121,7 @@ func (b *xaBranch) checkRejected(ctx context.Context) error {
 		return nil
 	}
 	rejected, err := routine.RejectedInXA.Count(ctx, b.local)
-	if err == nil && rejected != b.rejectedBefore {
+	if err == nil && rejected > b.rejectedBefore {
 		return routine.ErrRejectedInXA
 	}
 	return err

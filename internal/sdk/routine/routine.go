@@ -73,14 +73,17 @@ type Statements string
 const (
 	// Commits are the statements that commit. START TRANSACTION does so implicitly.
 	Commits Statements = `Variable_name IN ('Com_begin', 'Com_commit')`
-	// RejectedInXA are the statements of ordinary procedures that fail in an XA transaction. MySQL rejects even a temporary
-	// table if it will detach the transaction.
-	RejectedInXA Statements = Commits + ` OR Variable_name IN ('Com_rollback', 'Com_truncate')
-		/*!80029 OR Variable_name = 'Com_create_table' AND @@session.xa_detach_on_prepare */`
+	// RejectedInXA are the statements that end a transaction, explicitly or implicitly. MySQL counts temporary tables as ordinary
+	// ones, and rejects them too if it will detach the transaction. MariaDB counts them apart, and accepts them.
+	RejectedInXA Statements = `Value <> '0' AND (` + Commits + ` OR Variable_name IN ('Com_rollback', 'Com_truncate', 'Com_lock_tables',
+			'Com_rename_table', 'Com_analyze', 'Com_optimize', 'Com_check', 'Com_repair', 'Com_flush', 'Com_grant', 'Com_revoke')
+		OR (Variable_name LIKE 'Com_alter%' OR Variable_name LIKE 'Com_create%' OR Variable_name LIKE 'Com_drop%')
+			AND Variable_name NOT LIKE '%temporary%'
+			AND (Variable_name NOT IN ('Com_create_table', 'Com_drop_table') /*!80029 OR @@session.xa_detach_on_prepare */ /*M! OR TRUE */))`
 )
 
-// ErrRejectedInXA means that the count of RejectedInXA has risen during the work.
-var ErrRejectedInXA = errors.New("the work has run START TRANSACTION, COMMIT, ROLLBACK, TRUNCATE or CREATE TEMPORARY TABLE, " +
+// ErrRejectedInXA means that the count of RejectedInXA has risen during the work. FLUSH STATUS in any session lowers it.
+var ErrRejectedInXA = errors.New("the work has run a statement such as START TRANSACTION, COMMIT or CREATE TEMPORARY TABLE, " +
 	"which an XA transaction rejects: remove that statement from the procedure, or call the procedure in an action or a local commit")
 
 // Count adds up the counters. They include the statements that have failed, and those inside routines.

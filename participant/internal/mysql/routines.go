@@ -74,7 +74,7 @@ func (d driver) ShieldWork(ctx context.Context, tx *sql.Tx, work func() error) e
 		return failure
 	case err != nil:
 		return cmp.Or(failure, err)
-	case after != before:
+	case after > before:
 		return routine.ErrRejectedInXA
 	}
 	return failure

@@ -17,8 +17,10 @@ final class Routines {
       AND (routine_type <> 'FUNCTION'
         OR COALESCE(LOWER(routine_definition) REGEXP '(^|[^[:alnum:]_])(handler|do)[^[:alnum:]_]', TRUE))""";
   /** The counters include the statements that have failed, and those inside routines. */
-  private static final String REJECTED_IN_XA =
-      "SHOW SESSION STATUS WHERE Variable_name IN ('Com_begin', 'Com_commit', 'Com_rollback', 'Com_truncate', 'Com_create_table')";
+  private static final String REJECTED_IN_XA = """
+      SHOW SESSION STATUS WHERE Value <> '0' AND (Variable_name IN ('Com_begin', 'Com_commit', 'Com_rollback', 'Com_truncate',
+          'Com_lock_tables', 'Com_rename_table', 'Com_analyze', 'Com_optimize', 'Com_check', 'Com_repair', 'Com_flush', 'Com_grant', 'Com_revoke')
+        OR Variable_name LIKE 'Com_alter%' OR Variable_name LIKE 'Com_create%' OR Variable_name LIKE 'Com_drop%')""";
   /** A search is slow among many routines, and it is safe to overlook that one has been dropped. */
   private static final Duration FOUND_LIFETIME = Duration.ofMinutes(1);
   private static final Duration NOT_FOUND_LIFETIME = Duration.ofSeconds(1);
@@ -43,10 +45,10 @@ final class Routines {
     return Sql.rows(connection, REJECTED_IN_XA).stream().mapToLong(row -> Long.parseLong(row.get(1))).sum();
   }
 
-  /** Fails if that number has changed. */
+  /** Fails if that number has risen. FLUSH STATUS in any session lowers it. */
   static void checkRejected(Connection connection, long before) throws SQLException {
-    if (countRejected(connection) != before) {
-      throw new AssentException("the work has run START TRANSACTION, COMMIT, ROLLBACK, TRUNCATE or CREATE TEMPORARY TABLE, which an XA "
+    if (countRejected(connection) > before) {
+      throw new AssentException("the work has run a statement such as START TRANSACTION, COMMIT or CREATE TEMPORARY TABLE, which an XA "
           + "transaction rejects: remove that statement from the procedure, or call the procedure in a local commit", null);
     }
   }
