@@ -1,17 +1,23 @@
-# Prometheus rules for Assent. docs/reference/runbook.md explains each alert.
+# Prometheus rules for Assent. docs/reference/runbook.md explains each alert. They need Prometheus 2.42 or later.
 #
 # The first rules are written by hand. They read measurements, so they work even when no node can diagnose the cluster.
 # The others repeat the findings of assent status. The labels job and cluster distinguish clusters; either is enough.
 groups:
   - name: assent
     rules:
-      # Each finding once, however many nodes report it. A node that cannot read the whole cluster repeats its last
-      # findings, so it counts only while no other node can.
+      # Each finding once, however many nodes report it. A node that cannot read the whole cluster counts only while
+      # no other node can. Until one can, nothing shows that a problem has ended, so the previous findings stay.
+      # They expire an hour after the last node was scraped, because the cluster may have been removed.
       - record: assent:finding
         expr: |
           max by (job, cluster, kind, severity, service, node) (
             assent_finding unless on (job, cluster, instance)
             (assent_findings_complete == 0 and on (job, cluster) assent_findings_complete == 1)
+          )
+          or (
+            assent:finding{kind!="incomplete"}
+            unless on (job, cluster) assent_findings_complete == 1
+            and on (job, cluster) last_over_time(assent_findings_complete[1h])
           )
 
       - alert: AssentFindingsIncomplete
@@ -155,6 +161,7 @@ groups:
           assent_agent_operations_file_valid == 0
           or on (cluster, service) max by (job, cluster, service) (assent:finding{kind="file_unusable", service!=""})
         for: 1m
+        keep_firing_for: 2m
         labels: {severity: warning, finding: file_unusable, flag: --operations}
         annotations:
           summary: "The agent of {{ $labels.service }}{{ with $labels.instance }} on {{ . }}{{ end }} cannot load its operations file"
@@ -214,6 +221,7 @@ groups:
       - alert: AssentAgentDown
         expr: max by (job, cluster, service) (assent:finding{kind="agent_down", severity="warning"})
         for: 1m
+        keep_firing_for: 2m
         labels: {severity: warning, finding: agent_down}
         annotations:
           summary: "An agent of {{ $labels.service }} inside a node is not running"
@@ -224,6 +232,7 @@ groups:
           max by (job, cluster, service) (assent:finding{kind="agent_down"})
           unless on (job, cluster, service) ALERTS{alertname="AssentAgentDown", alertstate="firing", severity="warning"}
         for: 15m
+        keep_firing_for: 2m
         labels: {severity: info, finding: agent_down}
         annotations:
           summary: "An agent of {{ $labels.service }} inside a node is not running"
@@ -232,6 +241,7 @@ groups:
       - alert: AssentBranchLimit
         expr: max by (job, cluster, service) (assent:finding{kind="branch_limit"})
         for: 15s
+        keep_firing_for: 2m
         labels: {severity: warning, finding: branch_limit}
         annotations:
           summary: "{{ $labels.service }} is at its limit of open branches, and transactions stall"
@@ -240,6 +250,7 @@ groups:
       - alert: AssentBrokerUnconfirmed
         expr: max by (job, cluster, service) (assent:finding{kind="broker_unconfirmed"})
         for: 15m
+        keep_firing_for: 2m
         labels: {severity: warning, finding: broker_unconfirmed}
         annotations:
           summary: "Messages to {{ $labels.service }} may go to another broker"
@@ -248,6 +259,7 @@ groups:
       - alert: AssentCallsConflicting
         expr: max by (job, cluster, service) (assent:finding{kind="calls_conflicting"})
         for: 2m
+        keep_firing_for: 2m
         labels: {severity: warning, finding: calls_conflicting}
         annotations:
           summary: "Most transactions at {{ $labels.service }} end in conflicts"
@@ -256,6 +268,7 @@ groups:
       - alert: AssentCheckFailing
         expr: max by (job, cluster, service) (assent:finding{kind="check_failing", severity="critical"})
         for: 1m
+        keep_firing_for: 2m
         labels: {severity: critical, finding: check_failing}
         annotations:
           summary: "A check at {{ $labels.service }} keeps failing"
@@ -266,6 +279,7 @@ groups:
           max by (job, cluster, service) (assent:finding{kind="check_failing"})
           unless on (job, cluster, service) ALERTS{alertname="AssentCheckFailing", alertstate="firing", severity="critical"}
         for: 5m
+        keep_firing_for: 2m
         labels: {severity: warning, finding: check_failing}
         annotations:
           summary: "A check at {{ $labels.service }} keeps failing"
@@ -273,6 +287,7 @@ groups:
 
       - alert: AssentCheckStarved
         expr: max by (job, cluster, service) (assent:finding{kind="check_starved"})
+        keep_firing_for: 2m
         labels: {severity: warning, finding: check_starved}
         annotations:
           summary: "The checks of {{ $labels.service }} wait for a connection from a pooler"
@@ -281,6 +296,7 @@ groups:
       - alert: AssentCleanupFailing
         expr: max by (job, cluster, service) (assent:finding{kind="cleanup_failing"})
         for: 15m
+        keep_firing_for: 2m
         labels: {severity: warning, finding: cleanup_failing}
         annotations:
           summary: "{{ $labels.service }} cannot delete old records"
@@ -289,6 +305,7 @@ groups:
       - alert: AssentCleanupHeld
         expr: max by (job, cluster, service) (assent:finding{kind="cleanup_held", severity="warning"})
         for: 15m
+        keep_firing_for: 2m
         labels: {severity: warning, finding: cleanup_held}
         annotations:
           summary: "An old transaction or a pause keeps {{ $labels.service }} from deleting its records"
@@ -299,6 +316,7 @@ groups:
           max by (job, cluster, service) (assent:finding{kind="cleanup_held"})
           unless on (job, cluster, service) ALERTS{alertname="AssentCleanupHeld", alertstate="firing", severity="warning"}
         for: 60m
+        keep_firing_for: 2m
         labels: {severity: info, finding: cleanup_held}
         annotations:
           summary: "An old transaction or a pause keeps {{ $labels.service }} from deleting its records"
@@ -306,6 +324,7 @@ groups:
 
       - alert: AssentClusterHeld
         expr: max by (job, cluster) (assent:finding{kind="cluster_held"})
+        keep_firing_for: 2m
         labels: {severity: critical, finding: cluster_held}
         annotations:
           summary: "The restored cluster is paused and accepts no transactions"
@@ -313,6 +332,7 @@ groups:
 
       - alert: AssentCommitsLost
         expr: max by (job, cluster, service) (assent:finding{kind="commits_lost"})
+        keep_firing_for: 2m
         labels: {severity: critical, finding: commits_lost}
         annotations:
           summary: "The database of {{ $labels.service }} has lost commits"
@@ -320,6 +340,7 @@ groups:
 
       - alert: AssentHazardOpen
         expr: max by (job, cluster) (assent:finding{kind="hazard", severity="critical"})
+        keep_firing_for: 2m
         labels: {severity: critical, finding: hazard}
         annotations:
           summary: "A transaction has a hazard, or was settled manually, and is not resolved yet"
@@ -329,6 +350,7 @@ groups:
         expr: |
           max by (job, cluster) (assent:finding{kind="hazard", severity=~"critical|warning"})
           unless on (job, cluster) ALERTS{alertname="AssentHazardOpen", alertstate="firing", severity="critical"}
+        keep_firing_for: 2m
         labels: {severity: warning, finding: hazard}
         annotations:
           summary: "A transaction has a hazard, or was settled manually, and is not resolved yet"
@@ -339,6 +361,7 @@ groups:
           max by (job, cluster) (assent:finding{kind="hazard"})
           unless on (job, cluster) ALERTS{alertname="AssentHazardOpen", alertstate="firing", severity=~"critical|warning"}
         for: 15m
+        keep_firing_for: 2m
         labels: {severity: info, finding: hazard}
         annotations:
           summary: "A transaction has a hazard, or was settled manually, and is not resolved yet"
@@ -347,6 +370,7 @@ groups:
       - alert: AssentHistoryFailed
         expr: max without (kind, severity) (assent_finding{kind="history_failed"})
         for: 1m
+        keep_firing_for: 2m
         labels: {severity: warning, finding: history_failed}
         annotations:
           summary: "{{ $labels.instance }} cannot write its history, or found it damaged"
@@ -355,6 +379,7 @@ groups:
       - alert: AssentHistoryGap
         expr: max without (kind, severity) (assent_finding{kind="history_gap", severity="warning"})
         for: 5m
+        keep_firing_for: 2m
         labels: {severity: warning, finding: history_gap}
         annotations:
           summary: "The history of {{ $labels.instance }} lacks transactions"
@@ -365,6 +390,7 @@ groups:
           max without (kind, severity) (assent_finding{kind="history_gap"})
           unless on (job, cluster, instance) ALERTS{alertname="AssentHistoryGap", alertstate="firing", severity="warning"}
         for: 15m
+        keep_firing_for: 2m
         labels: {severity: info, finding: history_gap}
         annotations:
           summary: "The history of {{ $labels.instance }} lacks transactions"
@@ -373,6 +399,7 @@ groups:
       - alert: AssentHistoryShort
         expr: max without (kind, severity) (assent_finding{kind="history_short"})
         for: 15m
+        keep_firing_for: 2m
         labels: {severity: info, finding: history_short}
         annotations:
           summary: "The history of {{ $labels.instance }} goes back less than a day"
@@ -381,6 +408,7 @@ groups:
       - alert: AssentHoldOverdue
         expr: max by (job, cluster, service) (assent:finding{kind="hold_overdue"})
         for: 1m
+        keep_firing_for: 2m
         labels: {severity: warning, finding: hold_overdue}
         annotations:
           summary: "{{ $labels.service }} has expired holds that have not been returned"
@@ -389,6 +417,7 @@ groups:
       - alert: AssentHoldRowMissing
         expr: max by (job, cluster, service) (assent:finding{kind="hold_row_missing"})
         for: 1m
+        keep_firing_for: 2m
         labels: {severity: info, finding: hold_row_missing}
         annotations:
           summary: "{{ $labels.service }} has expired holds whose rows are missing"
@@ -397,6 +426,7 @@ groups:
       - alert: AssentIdempotencyCapacity
         expr: max without (kind, severity) (assent_finding{kind="idempotency_capacity"})
         for: 15m
+        keep_firing_for: 2m
         labels: {severity: warning, finding: idempotency_capacity}
         annotations:
           summary: "{{ $labels.instance }} gets more idempotency keys than half of its capacity"
@@ -405,6 +435,7 @@ groups:
       - alert: AssentIdempotencyFull
         expr: max without (kind, severity) (assent_finding{kind="idempotency_full"})
         for: 2m
+        keep_firing_for: 2m
         labels: {severity: critical, finding: idempotency_full}
         annotations:
           summary: "{{ $labels.instance }} has no room for its idempotency keys"
@@ -413,6 +444,7 @@ groups:
       - alert: AssentIdempotencyLost
         expr: max by (job, cluster) (assent:finding{kind="idempotency_lost", severity="critical"})
         for: 2m
+        keep_firing_for: 2m
         labels: {severity: critical, finding: idempotency_lost}
         annotations:
           summary: "Unknown idempotency keys are rejected, because keys were lost"
@@ -423,6 +455,7 @@ groups:
           max by (job, cluster) (assent:finding{kind="idempotency_lost"})
           unless on (job, cluster) ALERTS{alertname="AssentIdempotencyLost", alertstate="firing", severity="critical"}
         for: 15m
+        keep_firing_for: 2m
         labels: {severity: info, finding: idempotency_lost}
         annotations:
           summary: "Unknown idempotency keys are rejected, because keys were lost"
@@ -431,6 +464,7 @@ groups:
       - alert: AssentIdempotencySlow
         expr: max without (kind, severity) (assent_finding{kind="idempotency_slow"})
         for: 15m
+        keep_firing_for: 2m
         labels: {severity: warning, finding: idempotency_slow}
         annotations:
           summary: "{{ $labels.instance }} has too little memory for its idempotency keys"
@@ -439,6 +473,7 @@ groups:
       - alert: AssentFindingsIncomplete
         expr: max by (job, cluster) (assent:finding{kind="incomplete", severity="critical"})
         for: 15m
+        keep_firing_for: 2m
         labels: {severity: critical, finding: incomplete}
         annotations:
           summary: "No node can check the whole cluster, so other alerts may be missing or outdated"
@@ -449,6 +484,7 @@ groups:
           max by (job, cluster) (assent:finding{kind="incomplete"})
           unless on (job, cluster) ALERTS{alertname="AssentFindingsIncomplete", alertstate="firing", severity="critical"}
         for: 5m
+        keep_firing_for: 2m
         labels: {severity: warning, finding: incomplete}
         annotations:
           summary: "No node can check the whole cluster, so other alerts may be missing or outdated"
@@ -457,6 +493,7 @@ groups:
       - alert: AssentInstanceFailing
         expr: max by (job, cluster, service) (assent:finding{kind="instance_failing", severity="warning"})
         for: 5m
+        keep_firing_for: 5m
         labels: {severity: warning, finding: instance_failing}
         annotations:
           summary: "An instance of {{ $labels.service }} keeps failing"
@@ -467,6 +504,7 @@ groups:
           max by (job, cluster, service) (assent:finding{kind="instance_failing"})
           unless on (job, cluster, service) ALERTS{alertname="AssentInstanceFailing", alertstate="firing", severity="warning"}
         for: 15m
+        keep_firing_for: 5m
         labels: {severity: info, finding: instance_failing}
         annotations:
           summary: "An instance of {{ $labels.service }} keeps failing"
@@ -475,6 +513,7 @@ groups:
       - alert: AssentKeyQueueLong
         expr: max by (job, cluster) (assent:finding{kind="key_queue"})
         for: 5m
+        keep_firing_for: 2m
         labels: {severity: warning, finding: key_queue}
         annotations:
           summary: "Transactions are queuing for a key"
@@ -483,6 +522,7 @@ groups:
       - alert: AssentLocalCommitsOff
         expr: max by (job, cluster, service) (assent:finding{kind="local_commits_off", severity="critical"})
         for: 1m
+        keep_firing_for: 2m
         labels: {severity: critical, finding: local_commits_off}
         annotations:
           summary: "Local commits are off at an agent of {{ $labels.service }}"
@@ -493,6 +533,7 @@ groups:
           max by (job, cluster, service) (assent:finding{kind="local_commits_off"})
           unless on (job, cluster, service) ALERTS{alertname="AssentLocalCommitsOff", alertstate="firing", severity="critical"}
         for: 1m
+        keep_firing_for: 2m
         labels: {severity: warning, finding: local_commits_off}
         annotations:
           summary: "Local commits are off at an agent of {{ $labels.service }}"
@@ -501,6 +542,7 @@ groups:
       - alert: AssentMessageFailing
         expr: max by (job, cluster, service) (assent:finding{kind="message_failing", severity="warning"})
         for: 5m
+        keep_firing_for: 7m
         labels: {severity: warning, finding: message_failing}
         annotations:
           summary: "A message to {{ $labels.service }} keeps failing"
@@ -511,6 +553,7 @@ groups:
           max by (job, cluster, service) (assent:finding{kind="message_failing"})
           unless on (job, cluster, service) ALERTS{alertname="AssentMessageFailing", alertstate="firing", severity="warning"}
         for: 15m
+        keep_firing_for: 7m
         labels: {severity: info, finding: message_failing}
         annotations:
           summary: "A message to {{ $labels.service }} keeps failing"
@@ -519,6 +562,7 @@ groups:
       - alert: AssentServiceDeclaresNoKeys
         expr: max by (job, cluster, service) (assent:finding{kind="no_keys", severity="warning"})
         for: 5m
+        keep_firing_for: 2m
         labels: {severity: warning, finding: no_keys}
         annotations:
           summary: "{{ $labels.service }} is used without keys, so its transactions run one at a time"
@@ -529,6 +573,7 @@ groups:
           max by (job, cluster, service) (assent:finding{kind="no_keys"})
           unless on (job, cluster, service) ALERTS{alertname="AssentServiceDeclaresNoKeys", alertstate="firing", severity="warning"}
         for: 15m
+        keep_firing_for: 2m
         labels: {severity: info, finding: no_keys}
         annotations:
           summary: "{{ $labels.service }} is used without keys, so its transactions run one at a time"
@@ -537,6 +582,7 @@ groups:
       - alert: AssentNodeCannotCall
         expr: max by (job, cluster, node) (assent:finding{kind="node_cannot_call", severity="warning"})
         for: 1m
+        keep_firing_for: 2m
         labels: {severity: warning, finding: node_cannot_call}
         annotations:
           summary: "Node {{ $labels.node }} could not call some services as a leader"
@@ -547,6 +593,7 @@ groups:
           max by (job, cluster, node) (assent:finding{kind="node_cannot_call"})
           unless on (job, cluster, node) ALERTS{alertname="AssentNodeCannotCall", alertstate="firing", severity="warning"}
         for: 15m
+        keep_firing_for: 2m
         labels: {severity: info, finding: node_cannot_call}
         annotations:
           summary: "Node {{ $labels.node }} could not call some services as a leader"
@@ -554,6 +601,7 @@ groups:
 
       - alert: AssentReplicaDiverged
         expr: max by (job, cluster, node) (assent:finding{kind="node_diverged"})
+        keep_firing_for: 2m
         labels: {severity: critical, finding: node_diverged}
         annotations:
           summary: "The state of node {{ $labels.node }} has diverged"
@@ -562,6 +610,7 @@ groups:
       - alert: AssentNodeDown
         expr: max by (job, cluster, node) (assent:finding{kind="node_down", severity!="warning"})
         for: 15m
+        keep_firing_for: 2m
         labels: {severity: info, finding: node_down}
         annotations:
           summary: "Node {{ $labels.node }} has no vote yet, and is not responding"
@@ -570,6 +619,7 @@ groups:
       - alert: AssentNodeImpaired
         expr: max without (kind, severity) (assent_finding{kind="node_impaired", severity="critical"})
         for: 1m
+        keep_firing_for: 2m
         labels: {severity: critical, finding: node_impaired}
         annotations:
           summary: "{{ $labels.instance }} is cut off from services or from other nodes"
@@ -580,6 +630,7 @@ groups:
           max without (kind, severity) (assent_finding{kind="node_impaired"})
           unless on (job, cluster, instance) ALERTS{alertname="AssentNodeImpaired", alertstate="firing", severity="critical"}
         for: 1m
+        keep_firing_for: 2m
         labels: {severity: warning, finding: node_impaired}
         annotations:
           summary: "{{ $labels.instance }} is cut off from services or from other nodes"
@@ -588,6 +639,7 @@ groups:
       - alert: AssentOutcomeNotDelivered
         expr: max by (job, cluster, service) (assent:finding{kind="not_delivered"})
         for: 1m
+        keep_firing_for: 2m
         labels: {severity: critical, finding: not_delivered}
         annotations:
           summary: "{{ $labels.service }} has not acknowledged a decision"
@@ -596,6 +648,7 @@ groups:
       - alert: AssentOperationDisabled
         expr: max by (job, cluster, service) (assent:finding{kind="operation_disabled"})
         for: 1m
+        keep_firing_for: 2m
         labels: {severity: warning, finding: operation_disabled}
         annotations:
           summary: "{{ $labels.service }} has disabled an operation"
@@ -604,6 +657,7 @@ groups:
       - alert: AssentOperationExposed
         expr: max by (job, cluster, service) (assent:finding{kind="operation_exposed"})
         for: 1m
+        keep_firing_for: 2m
         labels: {severity: info, finding: operation_exposed}
         annotations:
           summary: "{{ $labels.service }} has an operation that its database does not fully protect"
@@ -612,6 +666,7 @@ groups:
       - alert: AssentOperationUnsafe
         expr: max by (job, cluster, service) (assent:finding{kind="operation_unsafe"})
         for: 1m
+        keep_firing_for: 2m
         labels: {severity: warning, finding: operation_unsafe}
         annotations:
           summary: "{{ $labels.service }} has an operation that can lose data"
@@ -620,6 +675,7 @@ groups:
       - alert: AssentOperationsPending
         expr: max by (job, cluster, service) (assent:finding{kind="operations_pending", severity="warning"})
         for: 15m
+        keep_firing_for: 2m
         labels: {severity: warning, finding: operations_pending}
         annotations:
           summary: "The instances of {{ $labels.service }} do not all run its latest operations"
@@ -630,6 +686,7 @@ groups:
           max by (job, cluster, service) (assent:finding{kind="operations_pending"})
           unless on (job, cluster, service) ALERTS{alertname="AssentOperationsPending", alertstate="firing", severity="warning"}
         for: 60m
+        keep_firing_for: 2m
         labels: {severity: info, finding: operations_pending}
         annotations:
           summary: "The instances of {{ $labels.service }} do not all run its latest operations"
@@ -638,6 +695,7 @@ groups:
       - alert: AssentOrderKeyLagging
         expr: max by (job, cluster, service) (assent:finding{kind="order_key_lagging"})
         for: 5m
+        keep_firing_for: 2m
         labels: {severity: warning, finding: order_key_lagging}
         annotations:
           summary: "An order key of {{ $labels.service }} lags"
@@ -646,6 +704,7 @@ groups:
       - alert: AssentOrphanedBranch
         expr: max by (job, cluster, service) (assent:finding{kind="orphan"})
         for: 1m
+        keep_firing_for: 2m
         labels: {severity: critical, finding: orphan}
         annotations:
           summary: "{{ $labels.service }} holds prepared branches that Assent cannot finish"
@@ -653,6 +712,7 @@ groups:
 
       - alert: AssentOutboxFilling
         expr: max by (job, cluster, service) (assent:finding{kind="outbox_filling"})
+        keep_firing_for: 2m
         labels: {severity: warning, finding: outbox_filling}
         annotations:
           summary: "The outbox of {{ $labels.service }} is at least half full"
@@ -661,6 +721,7 @@ groups:
       - alert: AssentOverloaded
         expr: max by (job, cluster) (assent:finding{kind="overload", severity!="warning"})
         for: 15m
+        keep_firing_for: 2m
         labels: {severity: info, finding: overload}
         annotations:
           summary: "Calls queue inside a service"
@@ -669,6 +730,7 @@ groups:
       - alert: AssentPoolsOversized
         expr: max by (job, cluster, service) (assent:finding{kind="pools_oversized"})
         for: 10m
+        keep_firing_for: 2m
         labels: {severity: info, finding: pools_oversized}
         annotations:
           summary: "The agents at the database server of {{ $labels.service }} may open more connections than it accepts"
@@ -677,6 +739,7 @@ groups:
       - alert: AssentPreparesFailing
         expr: max by (job, cluster, service) (assent:finding{kind="prepares_failing"})
         for: 1m
+        keep_firing_for: 2m
         labels: {severity: warning, finding: prepares_failing}
         annotations:
           summary: "{{ $labels.service }} accepts no new work"
@@ -685,6 +748,7 @@ groups:
       - alert: AssentRateLimited
         expr: max by (job, cluster, service) (assent:finding{kind="rate_limited", severity="warning"})
         for: 5m
+        keep_firing_for: 2m
         labels: {severity: warning, finding: rate_limited}
         annotations:
           summary: "{{ $labels.service }} responds to some of its calls with 429"
@@ -695,6 +759,7 @@ groups:
           max by (job, cluster, service) (assent:finding{kind="rate_limited"})
           unless on (job, cluster, service) ALERTS{alertname="AssentRateLimited", alertstate="firing", severity="warning"}
         for: 15m
+        keep_firing_for: 2m
         labels: {severity: info, finding: rate_limited}
         annotations:
           summary: "{{ $labels.service }} responds to some of its calls with 429"
@@ -702,6 +767,7 @@ groups:
 
       - alert: AssentReplicasDisagree
         expr: max by (job, cluster) (assent:finding{kind="replicas_disagree"})
+        keep_firing_for: 2m
         labels: {severity: critical, finding: replicas_disagree}
         annotations:
           summary: "The voters of a shard have different states, and no majority agrees"
@@ -709,6 +775,7 @@ groups:
 
       - alert: AssentRestoredUnresolved
         expr: max by (job, cluster) (assent:finding{kind="restored"})
+        keep_firing_for: 2m
         labels: {severity: critical, finding: restored}
         annotations:
           summary: "The old cluster may have ended restored transactions differently"
@@ -717,6 +784,7 @@ groups:
       - alert: AssentRowDisturbed
         expr: max by (job, cluster, service) (assent:finding{kind="row_disturbed"})
         for: 1m
+        keep_firing_for: 2m
         labels: {severity: warning, finding: row_disturbed}
         annotations:
           summary: "Another writer has changed an undecided row at {{ $labels.service }}"
@@ -725,6 +793,7 @@ groups:
       - alert: AssentServiceRefusing
         expr: max by (job, cluster, service) (assent:finding{kind="service_refusing", severity="critical"})
         for: 30s
+        keep_firing_for: 2m
         labels: {severity: critical, finding: service_refusing}
         annotations:
           summary: "{{ $labels.service }} rejects Assent's calls"
@@ -735,6 +804,7 @@ groups:
           max by (job, cluster, service) (assent:finding{kind="service_refusing", severity=~"critical|warning"})
           unless on (job, cluster, service) ALERTS{alertname="AssentServiceRefusing", alertstate="firing", severity="critical"}
         for: 2m
+        keep_firing_for: 2m
         labels: {severity: warning, finding: service_refusing}
         annotations:
           summary: "{{ $labels.service }} rejects Assent's calls"
@@ -745,6 +815,7 @@ groups:
           max by (job, cluster, service) (assent:finding{kind="service_refusing"})
           unless on (job, cluster, service) ALERTS{alertname="AssentServiceRefusing", alertstate="firing", severity=~"critical|warning"}
         for: 15m
+        keep_firing_for: 2m
         labels: {severity: info, finding: service_refusing}
         annotations:
           summary: "{{ $labels.service }} rejects Assent's calls"
@@ -753,6 +824,7 @@ groups:
       - alert: AssentServiceSilent
         expr: max by (job, cluster, service) (assent:finding{kind="service_silent", severity="critical"})
         for: 30s
+        keep_firing_for: 2m
         labels: {severity: critical, finding: service_silent}
         annotations:
           summary: "Calls to {{ $labels.service }} are failing"
@@ -763,6 +835,7 @@ groups:
           max by (job, cluster, service) (assent:finding{kind="service_silent", severity=~"critical|warning"})
           unless on (job, cluster, service) ALERTS{alertname="AssentServiceSilent", alertstate="firing", severity="critical"}
         for: 2m
+        keep_firing_for: 2m
         labels: {severity: warning, finding: service_silent}
         annotations:
           summary: "Calls to {{ $labels.service }} are failing"
@@ -773,6 +846,7 @@ groups:
           max by (job, cluster, service) (assent:finding{kind="service_silent"})
           unless on (job, cluster, service) ALERTS{alertname="AssentServiceSilent", alertstate="firing", severity=~"critical|warning"}
         for: 15m
+        keep_firing_for: 2m
         labels: {severity: info, finding: service_silent}
         annotations:
           summary: "Calls to {{ $labels.service }} are failing"
@@ -780,6 +854,7 @@ groups:
 
       - alert: AssentServiceSplit
         expr: max by (job, cluster, service) (assent:finding{kind="service_split"})
+        keep_firing_for: 2m
         labels: {severity: critical, finding: service_split}
         annotations:
           summary: "The instances of {{ $labels.service }} write to different database servers"
@@ -788,6 +863,7 @@ groups:
       - alert: AssentSweepFailing
         expr: max by (job, cluster, service) (assent:finding{kind="sweep_failing"})
         for: 15m
+        keep_firing_for: 3m
         labels: {severity: warning, finding: sweep_failing}
         annotations:
           summary: "The prepared branches of {{ $labels.service }} cannot be listed"
@@ -795,6 +871,7 @@ groups:
 
       - alert: AssentUndoStuck
         expr: max by (job, cluster, service) (assent:finding{kind="undo_stuck"})
+        keep_firing_for: 2m
         labels: {severity: critical, finding: undo_stuck}
         annotations:
           summary: "{{ $labels.service }} keeps failing to undo actions"
@@ -803,6 +880,7 @@ groups:
       - alert: AssentValidationsSkipped
         expr: max by (job, cluster, service) (assent:finding{kind="validations_skipped", severity="warning"})
         for: 5m
+        keep_firing_for: 2m
         labels: {severity: warning, finding: validations_skipped}
         annotations:
           summary: "Messages to {{ $labels.service }} are accepted without their validation"
@@ -813,6 +891,7 @@ groups:
           max by (job, cluster, service) (assent:finding{kind="validations_skipped"})
           unless on (job, cluster, service) ALERTS{alertname="AssentValidationsSkipped", alertstate="firing", severity="warning"}
         for: 15m
+        keep_firing_for: 2m
         labels: {severity: info, finding: validations_skipped}
         annotations:
           summary: "Messages to {{ $labels.service }} are accepted without their validation"
@@ -821,6 +900,7 @@ groups:
       - alert: AssentVoterLagging
         expr: max by (job, cluster, node) (assent:finding{kind="voter_lagging"})
         for: 5m
+        keep_firing_for: 2m
         labels: {severity: warning, finding: voter_lagging}
         annotations:
           summary: "Node {{ $labels.node }} is far behind its leader"
@@ -829,6 +909,7 @@ groups:
       - alert: AssentVotersMissing
         expr: max by (job, cluster) (assent:finding{kind="voters_missing", severity="warning"})
         for: 30m
+        keep_firing_for: 2m
         labels: {severity: warning, finding: voters_missing}
         annotations:
           summary: "A shard has too few voters"
@@ -839,6 +920,7 @@ groups:
           max by (job, cluster) (assent:finding{kind="voters_missing"})
           unless on (job, cluster) ALERTS{alertname="AssentVotersMissing", alertstate="firing", severity="warning"}
         for: 60m
+        keep_firing_for: 2m
         labels: {severity: info, finding: voters_missing}
         annotations:
           summary: "A shard has too few voters"
@@ -847,6 +929,7 @@ groups:
       - alert: AssentZoneHoldsQuorum
         expr: max by (job, cluster) (assent:finding{kind="zone_holds_quorum", severity="warning"})
         for: 15m
+        keep_firing_for: 2m
         labels: {severity: warning, finding: zone_holds_quorum}
         annotations:
           summary: "The loss of one zone would stop a shard"
@@ -857,6 +940,7 @@ groups:
           max by (job, cluster) (assent:finding{kind="zone_holds_quorum"})
           unless on (job, cluster) ALERTS{alertname="AssentZoneHoldsQuorum", alertstate="firing", severity="warning"}
         for: 60m
+        keep_firing_for: 2m
         labels: {severity: info, finding: zone_holds_quorum}
         annotations:
           summary: "The loss of one zone would stop a shard"
@@ -865,6 +949,7 @@ groups:
       - alert: AssentZoneSettings
         expr: max by (job, cluster) (assent:finding{kind="zone_settings"})
         for: 30m
+        keep_firing_for: 2m
         labels: {severity: warning, finding: zone_settings}
         annotations:
           summary: "The nodes' --zone or --leader-zones do not match"

@@ -20,15 +20,15 @@ tests:
             exp_annotations:
               summary: "A message to bank keeps failing"
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentmessagefailing
-      - {alertname: AssentMessageFailing, eval_time: 7m, exp_alerts: []}
+      - {alertname: AssentMessageFailing, eval_time: 14m, exp_alerts: []}
 
-  - name: the old findings of a node that is cut off count only while no node sees the whole cluster
+  - name: the findings of a node that is cut off count only while no node sees the whole cluster
     interval: 1m
     input_series:
-      - {series: 'assent_finding{cluster="a", instance="a1", kind="message_failing", severity="warning", service="bank"}', values: 1x8}
-      - {series: 'assent_findings_complete{cluster="a", instance="a1"}', values: 0x8}
-      - {series: 'assent_findings_complete{cluster="a", instance="a2"}', values: 0x6 1x1}
-      - {series: 'assent_findings_complete{cluster="b", instance="b1"}', values: 1x8}
+      - {series: 'assent_finding{cluster="a", instance="a1", kind="message_failing", severity="warning", service="bank"}', values: 1x14}
+      - {series: 'assent_findings_complete{cluster="a", instance="a1"}', values: 0x14}
+      - {series: 'assent_findings_complete{cluster="a", instance="a2"}', values: 0x6 1x7}
+      - {series: 'assent_findings_complete{cluster="b", instance="b1"}', values: 1x14}
     alert_rule_test:
       - alertname: AssentMessageFailing
         eval_time: 6m
@@ -37,13 +37,80 @@ tests:
             exp_annotations:
               summary: "A message to bank keeps failing"
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentmessagefailing
-      - {alertname: AssentMessageFailing, eval_time: 7m, exp_alerts: []}
+      - {alertname: AssentMessageFailing, eval_time: 14m, exp_alerts: []}
+
+  - name: a new leader needs a while to see a service fail again, and the alert stays critical
+    interval: 1m
+    input_series:
+      - {series: 'assent_finding{cluster="a", instance="a1", kind="service_silent", severity="critical", service="bank"}', values: 1x2 stale _ 1x1 stale}
+      - {series: 'assent_finding{cluster="a", instance="a1", kind="service_silent", severity="warning", service="bank"}', values: _x4 1 stale}
+      - {series: 'assent_findings_complete{cluster="a", instance="a1"}', values: 1x9}
+      - {series: 'assent_findings_complete{cluster="a", instance="a2"}', values: 1 stale} # a node that stays down must not hold the alert
+    alert_rule_test:
+      - alertname: AssentServiceSilent
+        eval_time: 3m
+        exp_alerts: &silent
+          - exp_labels: {cluster: a, finding: service_silent, severity: critical, service: bank}
+            exp_annotations:
+              summary: "Calls to bank are failing"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentservicesilent
+      - {alertname: AssentServiceSilent, eval_time: 4m, exp_alerts: *silent}
+      - {alertname: AssentServiceSilent, eval_time: 5m, exp_alerts: *silent}
+      - {alertname: AssentServiceSilent, eval_time: 9m, exp_alerts: []}
+
+  - name: a new leader reports a failing instance only after three minutes
+    interval: 1m
+    input_series:
+      - {series: 'assent_finding{cluster="a", instance="a1", kind="instance_failing", severity="warning", service="bank"}', values: 1x5 stale _x3 1}
+    alert_rule_test:
+      - alertname: AssentInstanceFailing
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: instance_failing, severity: warning, service: bank}
+            exp_annotations:
+              summary: "An instance of bank keeps failing"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentinstancefailing
+
+  - name: the only node is down, and then starts without a diagnosis; its findings stay until it has a complete one
+    interval: 1m
+    input_series:
+      - {series: 'assent_finding{cluster="a", instance="a1", kind="hazard", severity="critical", service="bank"}', values: 1x1 stale}
+      - {series: 'assent_finding{cluster="a", instance="a1", kind="history_failed", severity="warning"}', values: 1x1 stale}
+      - {series: 'assent_finding{cluster="a", instance="a1", kind="incomplete", severity="warning"}', values: _ 1 stale}
+      - {series: 'assent_findings_complete{cluster="a", instance="a1"}', values: 1 0 stale _x7 0 1x2}
+    alert_rule_test:
+      - alertname: AssentHistoryFailed
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {cluster: a, instance: a1, finding: history_failed, severity: warning}
+            exp_annotations:
+              summary: "a1 cannot write its history, or found it damaged"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assenthistoryfailed
+      - alertname: AssentHazardOpen
+        eval_time: 9m
+        exp_alerts: &hazard
+          - exp_labels: {cluster: a, finding: hazard, severity: critical}
+            exp_annotations:
+              summary: "A transaction has a hazard, or was settled manually, and is not resolved yet"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assenthazardopen
+      - {alertname: AssentHazardOpen, eval_time: 12m, exp_alerts: *hazard}
+      - {alertname: AssentHazardOpen, eval_time: 13m, exp_alerts: []}
+      - {alertname: AssentFindingsIncomplete, eval_time: 10m, exp_alerts: []}
+
+  - name: the findings of a cluster that is gone do not stay forever
+    interval: 1m
+    input_series:
+      - {series: 'assent_finding{cluster="a", instance="a1", kind="hazard", severity="critical", service="bank"}', values: 1 stale}
+      - {series: 'assent_findings_complete{cluster="a", instance="a1"}', values: 1 stale}
+    alert_rule_test:
+      - {alertname: AssentHazardOpen, eval_time: 59m, exp_alerts: *hazard}
+      - {alertname: AssentHazardOpen, eval_time: 63m, exp_alerts: []}
 
   - name: a warning lasts until its critical alert replaces it
     interval: 1m
     input_series:
       - {series: 'assent_finding{cluster="a", instance="a1", kind="check_failing", severity="warning", service="bank"}', values: 1x5 stale}
-      - {series: 'assent_finding{cluster="a", instance="a1", kind="check_failing", severity="critical", service="bank"}', values: _x6 1x1}
+      - {series: 'assent_finding{cluster="a", instance="a1", kind="check_failing", severity="critical", service="bank"}', values: _x6 1x3}
     alert_rule_test:
       - alertname: AssentCheckFailing
         eval_time: 6m
@@ -53,7 +120,7 @@ tests:
               summary: "A check at bank keeps failing"
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcheckfailing
       - alertname: AssentCheckFailing
-        eval_time: 7m
+        eval_time: 9m
         exp_alerts:
           - exp_labels: {cluster: a, finding: check_failing, severity: critical, service: bank}
             exp_annotations:
@@ -110,7 +177,15 @@ tests:
     input_series:
       - {series: 'assent_agent_operations_file_valid{cluster="a", job="agents", instance="pod", service="bank"}', values: 0x1}
       - {series: 'assent_finding{cluster="a", instance="a1", kind="file_unusable", severity="warning", service="bank"}', values: 1x1}
+      - {series: 'assent_finding{cluster="b", instance="b1", kind="file_unusable", severity="warning", service="bank"}', values: _x10 1x1 stale}
     alert_rule_test:
+      - alertname: AssentFileUnusable # in b, only the nodes report it, and a new leader has not heard of it yet
+        eval_time: 13m
+        exp_alerts:
+          - exp_labels: {cluster: b, service: bank, flag: --operations, finding: file_unusable, severity: warning}
+            exp_annotations:
+              summary: "The agent of bank cannot load its operations file"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentfileunusable
       - alertname: AssentFileUnusable
         eval_time: 1m
         exp_alerts:

@@ -35,7 +35,7 @@ var (
 			"but only a node itself reports those about its disk, memory, files, history and connections.",
 		[]string{"kind", "severity", "service", "node"}, nil)
 	descComplete = prometheus.NewDesc("assent_findings_complete",
-		"1 if this node could read the whole cluster for assent_finding. Otherwise 0, and it also reports the findings that it last saw.",
+		"1 if this node could read the whole cluster for assent_finding. Otherwise 0, and findings may be missing.",
 		nil, nil)
 )
 
@@ -58,7 +58,6 @@ type Collector struct {
 // diagnosis is what a Collector keeps of a snapshot. It is not modified once it is built.
 type diagnosis struct {
 	at       time.Time
-	leaders  []string // of each shard, at the end of the snapshot
 	complete bool
 	found    map[series]Severity
 }
@@ -110,22 +109,19 @@ func (c *Collector) current() diagnosis {
 	if age > maxDiagnosisAge {
 		c.latest, c.skip = diagnosis{}, 0
 	}
-	previous := c.latest
 	if c.skip > 0 {
 		c.skip--
 	} else if age >= snapshotTTL && !c.running && c.ctx.Err() == nil {
 		c.running, c.skip = true, scrapesPerDiagnosis-1
-		c.wg.Go(func() { c.refresh(previous) })
+		c.wg.Go(c.refresh)
 	}
-	return previous
+	return c.latest
 }
 
-func (c *Collector) refresh(previous diagnosis) {
+func (c *Collector) refresh() {
 	ctx, cancel := context.WithTimeout(c.ctx, diagnosisTimeout)
 	defer cancel()
-	snapshot := takeSnapshot(ctx, c.source)
-	after, _ := c.source.Cluster(ctx) // fails only before the node has started, and the snapshot says that
-	next := diagnose(snapshot, after.Shards, previous)
+	next := diagnose(takeSnapshot(ctx, c.source))
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.ctx.Err() == nil {
@@ -134,25 +130,13 @@ func (c *Collector) refresh(previous diagnosis) {
 	c.running = false
 }
 
-// diagnose turns a snapshot into series. A partial snapshot cannot show that a problem has ended or become less severe,
-// so it keeps the previous findings. Otherwise each election would resolve every alert, and restart its delay.
-// The first snapshot with a new leader is partial too, because that leader has not seen the services fail yet.
-func diagnose(s *Snapshot, shards []wire.ShardReplicas, previous diagnosis) diagnosis {
-	d := diagnosis{at: s.At, found: map[series]Severity{}}
-	for _, shard := range shards {
-		d.leaders = append(d.leaders, shard.Leader)
-	}
-	d.complete = s.complete() && (previous.leaders == nil || slices.Equal(previous.leaders, d.leaders))
+// diagnose turns a snapshot into series. It remembers nothing: the alert rules bridge elections and restarts, because
+// only Prometheus outlives both.
+func diagnose(s *Snapshot) diagnosis {
+	d := diagnosis{at: s.At, complete: s.complete(), found: map[series]Severity{}}
 	for _, f := range s.All {
 		if labels, exported := s.seriesOf(f); exported {
 			d.add(labels, f.Severity)
-		}
-	}
-	if !d.complete {
-		for labels, severity := range previous.found {
-			if alwaysKnown := kinds[labels.kind].scope == ownNode || labels.kind == Incomplete; !alwaysKnown {
-				d.add(labels, severity)
-			}
 		}
 	}
 	d.limitServices()

@@ -39,11 +39,10 @@ func sample(severity Severity, kind Kind, service string) string {
 const (
 	completeSample = "assent_findings_complete 1\n"
 	partialSample  = "assent_findings_complete 0\n"
-
-	readsOfCluster = 2 // in each diagnosis
 )
 
-func TestPartialSnapshotKeepsTheExportedFindings(t *testing.T) {
+// The rules keep the previous findings for as long as every node says that its diagnosis is partial.
+func TestPartialSnapshotIsExportedAsPartial(t *testing.T) {
 	for name, c := range map[string]struct {
 		lose   func(*world)
 		reason string
@@ -64,22 +63,15 @@ func TestPartialSnapshotKeepsTheExportedFindings(t *testing.T) {
 						t.Errorf("%s:\n%swant\n%s", when, got, want)
 					}
 				}
-				w.silent(time.Hour)
 				w.vitals[0].History = &wire.Archive{Failure: "no space left"}
-				outage := sample(Critical, ServiceSilent, "a")
-				expect("at first", sample(Warning, HistoryFailed, "")+outage+completeSample)
+				expect("at first", sample(Warning, HistoryFailed, "")+completeSample)
 
-				w.vitals[0].History = nil                       // a node always knows its own state
-				w.a.Health.InDoubt, w.a.OpenTransactions = 0, 0 // by itself, only a notice
+				w.vitals[0].History = nil
 				c.lose(w)
-				expect("with a part missing", c.reason+outage+partialSample)
-				expect("later", c.reason+outage+partialSample)
+				expect("with a part missing", c.reason+partialSample)
 
 				healed := calm()
-				w.cluster, w.vitals, w.a, w.hangs = healed.cluster, healed.vitals, healed.a, false
-				if name == "no leader" {
-					expect("with a new leader", sample(Critical, NoLeader, "")+outage+partialSample)
-				}
+				w.cluster, w.vitals, w.hangs = healed.cluster, healed.vitals, false
 				expect("once all is well", completeSample)
 			})
 		})
@@ -105,7 +97,7 @@ func TestScrapesShareOneDiagnosisAndNeverWaitForIt(t *testing.T) {
 		}
 		c.Close()
 		scrape(t, c)
-		if asked, waited := w.asked.Load()/readsOfCluster, time.Since(began); asked != 1 || waited != 0 {
+		if asked, waited := w.asked.Load(), time.Since(began); asked != 1 || waited != 0 {
 			t.Errorf("%d diagnoses in %v of virtual time, want one and no wait", asked, waited)
 		}
 	})
@@ -120,7 +112,7 @@ func TestOnlyEverySecondScrapeDiagnoses(t *testing.T) {
 			scrape(t, c)
 			time.Sleep(15 * time.Second)
 		}
-		if asked := w.asked.Load() / readsOfCluster; asked != 10/scrapesPerDiagnosis {
+		if asked := w.asked.Load(); asked != 10/scrapesPerDiagnosis {
 			t.Errorf("%d diagnoses for 10 scrapes", asked)
 		}
 	})

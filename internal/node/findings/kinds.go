@@ -107,6 +107,10 @@ type kindRow struct {
 	merged  bool   // one alert stands for all subjects
 	delays  delays
 	summary string // of the generated rules; %s stands for the subject
+
+	// relearn is how long a new leader must watch the problem before it reports it, if that is a minute or more.
+	// The alert keeps firing for that much longer.
+	relearn time.Duration
 }
 
 // kinds is the source of the generated rules in deploy/monitoring/alerts.yaml. After a change, run
@@ -157,7 +161,7 @@ var kinds = map[Kind]kindRow{
 	MessageFailing: {
 		alert: "AssentMessageFailing", scope: aService, badge: "Messages failing",
 		delays:  delays{Warning: 5 * time.Minute, Notice: 15 * time.Minute},
-		summary: "A message to %s keeps failing",
+		summary: "A message to %s keeps failing", relearn: longJobAge,
 	},
 	OutboxFilling: {
 		alert: "AssentOutboxFilling", scope: aService, badge: "Outbox filling", delays: delays{Warning: 0},
@@ -209,7 +213,7 @@ var kinds = map[Kind]kindRow{
 	},
 	SweepFailing: {
 		alert: "AssentSweepFailing", scope: aService, badge: "Sweep failing", delays: delays{Warning: 15 * time.Minute},
-		summary: "The prepared branches of %s cannot be listed",
+		summary: "The prepared branches of %s cannot be listed", relearn: sweepFailureAge,
 	},
 	CleanupFailing: {
 		alert: "AssentCleanupFailing", scope: aService, badge: "Clean-up failing", delays: delays{Warning: 15 * time.Minute},
@@ -218,7 +222,7 @@ var kinds = map[Kind]kindRow{
 	InstanceFailing: {
 		alert: "AssentInstanceFailing", scope: aService, badge: "Instance failing",
 		delays:  delays{Warning: 5 * time.Minute, Notice: 15 * time.Minute},
-		summary: "An instance of %s keeps failing",
+		summary: "An instance of %s keeps failing", relearn: instanceFailureAge,
 	},
 	OperationsPending: {
 		alert: "AssentOperationsPending", scope: aService, badge: "Operations pending",

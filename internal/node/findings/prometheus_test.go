@@ -32,7 +32,7 @@ func TestAlertsAgreeWithTheStatus(t *testing.T) {
 	for _, c := range cases {
 		bubble.Test(t, func(t *testing.T) { clusters = append(clusters, freeze(t, c.name, c.change)) })
 	}
-	rules := regexp.MustCompile(`(?m)^ *for: \w+\n`).ReplaceAllString(string(testkit.Value(os.ReadFile(rulesFile))(t)), "")
+	rules := regexp.MustCompile(`(?m)^ *(keep_firing_)?for: \w+\n`).ReplaceAllString(string(testkit.Value(os.ReadFile(rulesFile))(t)), "")
 	rules = strings.ReplaceAll(rules, "[2m]", "[15s]")
 	control := strings.NewReplacer(
 		"Assent", "Control", "assent:finding", "control:finding",

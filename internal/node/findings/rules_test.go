@@ -17,6 +17,10 @@ var rewrite = flag.Bool("rewrite", false, "rewrite the generated rules in alerts
 const (
 	rulesFile = "../../../deploy/monitoring/alerts.yaml"
 	marker    = "      # The rules below are generated from internal/node/findings/kinds.go. Do not edit them in the repository.\n"
+
+	// keepFiring bridges the time in which a new leader or a restarted node has not seen a problem yet. For a service
+	// that hangs, that is a call's timeout, the time until the finding is critical, and the age of a diagnosis.
+	keepFiring = 2 * time.Minute
 )
 
 var bySeverity = []Severity{Critical, Warning, Notice}
@@ -85,6 +89,7 @@ func generatedRules(kind Kind) (text string) {
 		if delay := row.delays[severity]; delay > 0 {
 			text += "        for: " + promDuration(delay) + "\n"
 		}
+		text += "        keep_firing_for: " + promDuration(keepFiring+row.relearn) + "\n"
 		text += fmt.Sprintf("        labels: {severity: %s, finding: %s}\n        annotations:\n          summary: %q\n          runbook_url: %s\n",
 			alertSeverity[severity], kind, strings.ReplaceAll(row.summary, "%s", "{{ $labels."+subject+" }}"), kind.Runbook())
 		higher = append(higher, alertSeverity[severity])
