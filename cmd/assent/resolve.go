@@ -77,6 +77,7 @@ func rejectedAs(err error, code reason.Code) bool {
 // resolveSummary counts what `assent txn resolve --restored` did with the listed transactions.
 type resolveSummary struct {
 	Resolved     int `json:"resolved"`
+	Already      int `json:"already_resolved,omitzero"` // by another request, whose note and choice apply
 	NotEnded     int `json:"not_ended"`
 	HeldMessages int `json:"held_messages"` // skipped for lack of --after-commit
 	BranchHazard int `json:"branch_hazard"` // skipped because a blanket note would hide known damage
@@ -140,10 +141,12 @@ func (c *txnResolveCmd) resolveListed(ctx context.Context, t *rest.Transaction, 
 	switch _, err := c.resolve(ctx, t.ID); {
 	case rejectedAs(err, reason.AfterCommitUndecided):
 		sum.HeldMessages++
-	case err == nil, rejectedAs(err, reason.NotAHazard):
+	case err == nil:
+		sum.Resolved++
+	case rejectedAs(err, reason.NotAHazard):
 		// The transaction has ended, so NOT_A_HAZARD means that it was already resolved, either by another
 		// operator or by an earlier attempt whose response was lost.
-		sum.Resolved++
+		sum.Already++
 	default:
 		return err
 	}
@@ -162,6 +165,7 @@ func resolveSummaryText(out io.Writer, sum *resolveSummary) {
 		count       int
 		why, advice string
 	}{
+		{sum.Already, "already resolved", "the earlier note and after-commit choice apply"},
 		{sum.NotEnded, "not ended", "retry later; a paused cluster first needs: assent cluster release"},
 		{sum.HeldMessages, "with held messages", "add --after-commit run, or --after-commit drop"},
 		{sum.BranchHazard, "with a branch that is a hazard", "assent recovery list says what to do about each"},

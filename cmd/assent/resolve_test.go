@@ -21,7 +21,7 @@ func TestResolveRestoredVisitsEveryPage(t *testing.T) {
 		restoredPage("p3"),
 		restoredPage("", "d aborted undone", "e committed held"), response{409, refusedBy("NOT_A_HAZARD", "")}, response{409, refusedBy("AFTER_COMMIT_UNDECIDED", "")},
 	)
-	operator{t, url}.says("txn resolve --restored --note n -o json", exitFailed, `{"resolved":2,"not_ended":1,"held_messages":1,"branch_hazard":1}`)
+	operator{t, url}.says("txn resolve --restored --note n -o json", exitFailed, `{"resolved":1,"already_resolved":1,"not_ended":1,"held_messages":1,"branch_hazard":1}`)
 	want := []string{
 		"GET /v1/transactions?page_size=1000&state=restored",
 		`POST /v1/transactions/a/resolve {"note":"n"}`,
