@@ -2,6 +2,7 @@ package txn
 
 import (
 	"math"
+	"strconv"
 
 	"github.com/assent-tx/assent/internal/protocol/reason"
 )
@@ -73,4 +74,24 @@ func (s *State) applyOnlyRate(put *Service) {
 	v.CallsPerSecond = put.CallsPerSecond
 	s.storeService(&v)
 	s.emit(Effect{Kind: EffectServicePut, Name: v.Name, Service: &v})
+}
+
+// DescribeRateChange describes how the registration v changes the rate of old, as in "calls a second from 5 to 10". It
+// returns "" if the rate stays. old may be nil.
+func (v *Service) DescribeRateChange(old *Service) string {
+	var before float64
+	if old != nil {
+		before = old.CallsPerSecond
+	}
+	if v.RateChange == KeepRate || v.CallsPerSecond == before {
+		return ""
+	}
+	return "calls a second from " + describeRate(before) + " to " + describeRate(v.CallsPerSecond)
+}
+
+func describeRate(callsPerSecond float64) string {
+	if callsPerSecond == 0 {
+		return "unlimited"
+	}
+	return strconv.FormatFloat(callsPerSecond, 'f', -1, 64)
 }

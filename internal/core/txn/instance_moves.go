@@ -18,10 +18,17 @@ func (v *Service) Moves(put *Service) (moves []string) {
 	compare(v.PrepareURL, put.PrepareURL)
 	compare(v.CommitURL, put.CommitURL)
 	compare(v.RollbackURL, put.RollbackURL)
+	compare(v.StatusURL, put.StatusURL)
+	compare(v.ExecuteURL, put.ExecuteURL)
+	compare(v.InDoubtURL, put.InDoubtURL)
+	compare(v.VoteURL, put.VoteURL)
+	compare(v.BatchURL, put.BatchURL)
 	for i := range put.Actions {
 		if old := v.Action(put.Actions[i].Name); old != nil {
 			compare(old.DoURL, put.Actions[i].DoURL)
 			compare(old.UndoURL, put.Actions[i].UndoURL)
+			compare(old.ValidateURL, put.Actions[i].ValidateURL)
+			compare(old.RunURL, put.Actions[i].RunURL)
 		}
 	}
 	return moves
