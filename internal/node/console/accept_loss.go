@@ -7,13 +7,17 @@ import (
 	"github.com/assent-tx/assent/internal/node/findings"
 )
 
+func rejectsUnknownKeys(s *findings.Snapshot) bool {
+	return slices.ContainsFunc(s.All, func(f findings.Brief) bool { return f.Kind == findings.KeysLost })
+}
+
 func previewAcceptLoss(_ context.Context, v *pageRequest) (view, error) {
 	const title = "Accept the loss of idempotency keys"
 	s, err := v.snapshotWith("vitals")
 	if err != nil {
 		return view{}, err
 	}
-	if !slices.ContainsFunc(s.All, func(f findings.Brief) bool { return f.Kind == findings.KeysLost }) {
+	if !rejectsUnknownKeys(s) {
 		return nothingToDo(title, "The cluster is not rejecting unknown idempotency keys.")
 	}
 	return view{Title: title, Data: &form{
@@ -28,6 +32,9 @@ func previewAcceptLoss(_ context.Context, v *pageRequest) (view, error) {
 }
 
 func acceptLoss(ctx context.Context, v *pageRequest) (flash, error) {
+	if s := v.snapshot; s != nil && !slices.Contains(s.Missing, "vitals") && !rejectsUnknownKeys(s) {
+		return flash{Text: "The cluster no longer rejects unknown idempotency keys, so nothing has changed."}, nil
+	}
 	_, err := v.api.AcceptHistoryLoss(ctx)
-	return flash{Text: "You accepted the loss.", More: "Unknown idempotency keys run as new work."}, err
+	return flash{Text: "The loss is accepted.", More: "Unknown idempotency keys run as new work."}, err
 }

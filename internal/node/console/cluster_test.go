@@ -25,7 +25,7 @@ func TestLostNodeIsLeftWarnedOfAndRemoved(t *testing.T) {
 	b.arrive(w.console+"drain?node=n2&back=cluster", warning, "3 shards stop if you stop the node")
 	b.inspect("drain-needed")
 	b.confirm("kernel")
-	b.see("You drained n2.", warning, "Do not stop it")
+	b.see("n2 is drained.", warning, "Do not stop it")
 	b.inspect("drained-needed")
 
 	b.arrive(w.console, "n3")

@@ -22,6 +22,7 @@ type nodeLoad struct {
 	replicas, movable, pinned int // a movable shard has a successor, a pinned one has none
 	needed                    int // shards that have no quorum without it
 	stopWarning               string
+	afterRemoval              wire.RemovalForecast
 }
 
 func (v *pageRequest) queriedNode(ctx context.Context) (nodeLoad, error) {
@@ -36,6 +37,7 @@ func (v *pageRequest) queriedNode(ctx context.Context) (nodeLoad, error) {
 	}
 	n := nodeLoad{Member: c.Members[at]}
 	n.needed, n.stopWarning = c.ShardsThatNeed(n.ID), c.StopWarning(n.ID)
+	n.afterRemoval = c.ForecastRemoval(n.ID)
 	for _, s := range c.Shards {
 		if slices.Contains(s.Voters, n.ID) {
 			n.replicas++
@@ -81,11 +83,11 @@ func previewUndrain(ctx context.Context, v *pageRequest) (view, error) {
 }
 
 func drain(ctx context.Context, v *pageRequest) (flash, error) {
-	return v.setDraining(ctx, true, "You drained ", "undrain")
+	return v.setDraining(ctx, true, " is drained.", "undrain")
 }
 
 func undrain(ctx context.Context, v *pageRequest) (flash, error) {
-	return v.setDraining(ctx, false, "You undrained ", "drain")
+	return v.setDraining(ctx, false, " is no longer drained.", "drain")
 }
 
 func (v *pageRequest) setDraining(ctx context.Context, draining bool, message, undo string) (flash, error) {
@@ -95,7 +97,7 @@ func (v *pageRequest) setDraining(ctx context.Context, draining bool, message, u
 	}
 	after, err := v.api.DrainMember(ctx, v.Query.Get("node"), draining)
 	return flash{
-		Text: message + n.Name + ".", More: after.Warning, Critical: after.Warning != "",
+		Text: n.Name + message, More: after.Warning, Critical: after.Warning != "",
 		Undo: link(undo, "node", v.Query.Get("node"), "back", v.Back()),
 	}, err
 }

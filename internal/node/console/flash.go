@@ -8,6 +8,9 @@ import (
 
 // flash is the result of an action, shown as a flash message on the next page. It travels in a cookie, because
 // any node may serve that page.
+//
+// Text says "You did" only if the response shows that this request made the change. If a repeated request gets the same
+// response as the first, Text states the result instead, because another operator may have come first.
 type flash struct {
 	Text, More   string
 	ServiceError string `json:"Said"`

@@ -253,7 +253,7 @@ func TestFormsTransferLeadershipDrainAndUndrain(t *testing.T) {
 		b.tabTo("Leads")
 		b.press(" ")
 		b.confirm("busy")
-		return strings.Contains(b.text("#flash"), "You transferred leadership of shard 1")
+		return strings.Contains(b.text("#flash"), "Leadership of shard 1 is transferred")
 	})
 	w.wantAudit("transfer", "", "busy")
 

@@ -46,5 +46,5 @@ func previewRelease(ctx context.Context, v *pageRequest) (view, error) {
 
 func release(ctx context.Context, v *pageRequest) (flash, error) {
 	_, err := v.api.ReleaseCluster(ctx)
-	return flash{Text: "You released the cluster."}, err
+	return flash{Text: "The cluster is released."}, err
 }

@@ -68,7 +68,7 @@ func TestHeldClusterIsReleasedAndRestoredTransactionsAreResolved(t *testing.T) {
 	b.see("2 restored transactions may have ended differently")
 	b.inspect("release")
 	b.confirm("old one is off")
-	b.see("You released the cluster")
+	b.see("The cluster is released")
 	w.wantAudit("release", "", "old one is off")
 	w.reach(plain, "committed")
 	w.reach(mailing, "committed")

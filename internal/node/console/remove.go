@@ -46,7 +46,7 @@ func remove(ctx context.Context, v *pageRequest) (flash, error) {
 		v.Query.Del("back") // the previous page was about the service, which is gone or about to be
 	}
 	if s.State == wire.ServiceRemoved {
-		return flash{Text: "You removed " + name + "."}, err
+		return flash{Text: name + " is removed."}, err
 	}
 	return flash{Text: name + " no longer accepts new work.", More: "It will be removed once nothing is open there."}, err
 }

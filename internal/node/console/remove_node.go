@@ -23,7 +23,12 @@ func previewRemoveNode(ctx context.Context, v *pageRequest) (view, error) {
 	if n.State == wire.MemberUp {
 		f.First = "Keep it running until it has left the list of nodes."
 	}
-	f.add(countedEffect(n.replicas, "replica moves", "replicas move", "to other nodes first, so there must be enough of them.").withWarning())
+	if n.afterRemoval.Weakens {
+		f.Warning = n.afterRemoval.Text
+	} else {
+		f.Lead += " " + n.afterRemoval.Text
+	}
+	f.add(countedEffect(n.replicas, "replica leaves", "replicas leave", "the node. A shard gets a replacement only if it has a spare node."))
 	f.add(effect{N: 1, Text: "node leaves the cluster."})
 	return view{Title: title, Data: f}, nil
 }
@@ -33,5 +38,5 @@ func removeNode(ctx context.Context, v *pageRequest) (flash, error) {
 	if err == nil {
 		_, err = v.api.RemoveMember(ctx, n.ID)
 	}
-	return flash{Text: n.Name + " is being removed.", More: "It stays listed until its replicas have moved."}, err
+	return flash{Text: n.Name + " is being removed.", More: "It stays listed until it has no replicas."}, err
 }

@@ -57,5 +57,5 @@ func transfer(ctx context.Context, v *pageRequest) (flash, error) {
 		return flash{}, err
 	}
 	after, err := v.api.TransferShard(ctx, shard, to)
-	return flash{Text: strings.TrimSpace(fmt.Sprintf("You transferred leadership of shard %d to %s. %s", shard, to, after.Warning))}, err
+	return flash{Text: strings.TrimSpace(fmt.Sprintf("Leadership of shard %d is transferred to %s. %s", shard, to, after.Warning))}, err
 }
