@@ -130,7 +130,7 @@ func (s *system) expect(t *testing.T, service, query string, want int64) {
 	testkit.Eventually(t, func() error {
 		var got int64
 		if err := s.DBs[service].QueryRowContext(t.Context(), query).Scan(&got); err != nil || got != want {
-			return fmt.Errorf("%s: %s: got %d, %v, want %d", service, query, got, err, want)
+			return fmt.Errorf("%s: %s: got %d, %w, want %d", service, query, got, err, want)
 		}
 		return nil
 	})

@@ -4,7 +4,9 @@ import "testing"
 
 func TestStopWarning(t *testing.T) {
 	c := Cluster{Members: []Member{
-		{ID: "1", Name: "n1", State: MemberUp}, {ID: "2", Name: "n2", State: MemberUp}, {ID: "3", Name: "n3", State: MemberUp},
+		{ID: "1", Name: "n1", State: MemberUp},
+		{ID: "2", Name: "n2", State: MemberUp},
+		{ID: "3", Name: "n3", State: MemberUp},
 		{ID: "4", Name: "n4", State: MemberUp},
 	}}
 	check := func(member, want string, voters ...[]string) {
