@@ -170,8 +170,13 @@ func (s *scene) playCommittingHolder() {
 	r := keyed(run(step{Defer: s.op(bank)}, step{Defer: s.scripted(s.op(shop), script{before: hold("commit", released)})}))
 	id := s.ask(r, committed).ID
 	equal(s, "the holder's key", s.get(id).IdempotencyKey, *r.IdempotencyKey)
-	for range 5 { // on a busy machine, the brief wait may end before its first request
+	// On a busy machine, the brief wait may be over when the replay arrives. So a slow call counts for less.
+	for patience := 30; patience > 0; patience-- {
+		began := time.Now()
 		got := s.ask(r, replayed)
+		if time.Since(began) < 500*time.Millisecond {
+			patience -= 5
+		}
 		if slices.ContainsFunc(s.requests(getRequest), func(x *exchange) bool { return x.id == id }) {
 			release()
 			s.judge(got)

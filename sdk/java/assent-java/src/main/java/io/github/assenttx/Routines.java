@@ -19,7 +19,8 @@ final class Routines {
   /** The counters include the statements that have failed, and those inside routines. */
   private static final String REJECTED_IN_XA = """
       SHOW SESSION STATUS WHERE Value <> '0' AND (Variable_name IN ('Com_begin', 'Com_commit', 'Com_rollback', 'Com_truncate',
-          'Com_lock_tables', 'Com_rename_table', 'Com_analyze', 'Com_optimize', 'Com_check', 'Com_repair', 'Com_flush', 'Com_grant', 'Com_revoke')
+          'Com_lock_tables', 'Com_rename_table', 'Com_analyze', 'Com_optimize', 'Com_check', 'Com_repair', 'Com_flush', 'Com_grant',
+          'Com_revoke')
         OR Variable_name LIKE 'Com_alter%' OR Variable_name LIKE 'Com_create%' OR Variable_name LIKE 'Com_drop%')""";
   /** A search is slow among many routines, and it is safe to overlook that one has been dropped. */
   private static final Duration FOUND_LIFETIME = Duration.ofMinutes(1);
