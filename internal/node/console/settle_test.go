@@ -21,7 +21,8 @@ func TestSettledWorkIsFollowedFromItsKeysToItsNote(t *testing.T) {
 	_, ids := w.owingBank("a", "b")
 	b, second := newTab(t), newTab(t)
 	b.arrive(w.console, "2 transactions are waiting for bank-b")
-	b.use("2 transactions")
+	// The finding is folded until it becomes critical, and its summary has the same words as the link.
+	b.open(eval[string](b, `[...document.querySelectorAll("main a")].find(a => a.textContent == "2 transactions").href`))
 	b.see("locks bank-b/a", "locks bank-b/b")
 	b.inspect("locked-keys")
 	b.arrive(w.console+"transaction?id="+ids[0], "bank-b/a exclusive Locked bank-a/a exclusive Released")
