@@ -90,7 +90,7 @@ func (s *system) transfers(t *testing.T) {
 	}
 	expectAbort(t, s.Transfer(ctx, "no money for the fee", 3, 2, openingBalance), "insufficient")
 	expectAbort(t, s.Transfer(ctx, "negative", 3, 2, -5), "")
-	if err := s.Transfer(ctx, "to nobody", 3, customers+1, 5); err == nil {
+	if err := s.Transfer(ctx, "to an unknown account", 3, customers+1, 5); err == nil {
 		t.Error("a transfer to an unknown account succeeded")
 	}
 	s.expectBalance(t, "db-1", 1, openingBalance-150-2*feeCents)
@@ -164,7 +164,7 @@ func (s *system) transferDuringMove(t *testing.T) {
 	testkit.NoError(t, s.Move(t.Context(), 20, "db-2"))
 }
 
-// withoutLocks is a transport that makes Sum lock a key that nobody uses. It is the control for the tests of the sum.
+// withoutLocks is a transport that makes Sum lock an unused key. It is the control for the tests of the sum.
 type withoutLocks struct{}
 
 func (withoutLocks) RoundTrip(req *http.Request) (*http.Response, error) {

@@ -19,7 +19,7 @@ func (l *Ledger) Sum(ctx context.Context) (total int64, err error) {
 		}
 		snapshots = nil
 		var locks []assent.Lock
-		for service, db := range l.DBs { // connect first, so that a database that is down pauses nobody
+		for service, db := range l.DBs { // connect first, so that a database outage blocks no writers
 			snapshot, err := db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelRepeatableRead, ReadOnly: true})
 			if err != nil {
 				return err
