@@ -16,9 +16,20 @@ type benchmark struct {
 
 type row struct {
 	workload string
+	wait     wait
 	metric   metric
 	baseline string
 }
+
+// wait is what Assent's clients wait for in a workload. The page defines these words.
+type wait string
+
+const (
+	localCommit wait = "local commit"
+	decision    wait = "decision"
+	completion  wait = "completion"
+	result      wait = "result" // of a query
+)
 
 type metric struct{ name, unit string }
 
@@ -57,27 +68,27 @@ var sections = []section{
 		floorBenchmark("two-phase", "Two-phase commit", ""),
 		{
 			"by-hand", experiment("by-hand --dsn {postgres}"), fromJSON(byHandRate),
-			[]row{{"Two-phase commit, waiting for all commits", rate, "hand-written coordinator"}},
+			[]row{{"Two-phase commit, waiting for all commits", completion, rate, "hand-written coordinator"}},
 		},
 		{
 			"latency", experiment("by-hand --dsn {postgres} --concurrency 1"), fromJSON(byHandLatency),
-			[]row{{"Two-phase commit, 1 client", latency, "hand-written coordinator"}},
+			[]row{{"Two-phase commit, 1 client", completion, latency, "hand-written coordinator"}},
 		},
 		floorBenchmark("sagas", "Sagas", "--actions"),
 	}},
 	{"Orders with a local commit", []benchmark{
 		ordersBenchmark("postgresql-orders", "inside,separate,plain,saga --participants postgres"+twoPostgres,
 			append(orderCosts("PostgreSQL orders"),
-				comparison{"separate", "plain", row{"PostgreSQL orders, separate agents", rate, plainCommits}})...),
+				comparison{"separate", "plain", row{"PostgreSQL orders, separate agents", completion, rate, plainCommits}})...),
 		ordersBenchmark("postgresql-first", "first,inside,plain --concurrency 256 --participants postgres"+twoPostgres,
-			comparison{"first", "plain", row{"PostgreSQL orders, reserving first", rate, plainCommits}},
-			comparison{"first", "inside", row{"PostgreSQL orders, reserving first", rate, "Assent with Commit"}}),
+			comparison{"first", "plain", row{"PostgreSQL orders, reserving first", completion, rate, plainCommits}},
+			comparison{"first", "inside", row{"PostgreSQL orders, reserving first", completion, rate, "Assent with Commit"}}),
 		ordersBenchmark("postgresql-hot-item", "first,saga --hot --concurrency 256 --participants postgres"+twoPostgres,
-			comparison{"first", "saga", row{"PostgreSQL orders, reserving first, hot item", rate, outboxSaga}}),
+			comparison{"first", "saga", row{"PostgreSQL orders, reserving first, hot item", completion, rate, outboxSaga}}),
 		ordersBenchmark("postgresql-order-latency",
 			"early,inside,plain --concurrency 1 --pause 20ms --duration 6s --warmup 1s --participants postgres"+twoPostgres,
-			comparison{"inside", "plain", row{"PostgreSQL orders, 1 client", latency, plainCommits}},
-			comparison{"early", "plain", row{"PostgreSQL orders, 1 client, returning early", latency, plainCommits}}),
+			comparison{"inside", "plain", row{"PostgreSQL orders, 1 client", completion, latency, plainCommits}},
+			comparison{"early", "plain", row{"PostgreSQL orders, 1 client, returning early", localCommit, latency, plainCommits}}),
 		ordersBenchmark("mariadb-orders", "inside,plain,saga"+twoMariaDB, orderCosts("MariaDB orders")...),
 	}},
 	{"Orders as own branches", slices.Concat(
@@ -101,7 +112,7 @@ var sections = []section{
 			"hot-account", // its delay is on the link to the agents, so they are separate
 			assentBench("--payments reservations,statements --hot --delay 10ms --concurrency 256 --participants postgres-agents" + twoPostgres),
 			fromJSON(payments),
-			[]row{{"PostgreSQL reservations, hot account, 256 clients", rate, "prepared transactions"}},
+			[]row{{"PostgreSQL reservations, hot account, 256 clients", completion, rate, "prepared transactions"}},
 		},
 		reservationsBenchmark("PostgreSQL", " --participants postgres"+twoPostgres),
 		reservationsBenchmark("MariaDB", " --inside"+twoMariaDB),
@@ -112,30 +123,33 @@ var sections = []section{
 		kafkaBenchmark("kafka-local", "A local commit and a Kafka event", "local --poll-interval 5ms"),
 	}},
 	{"Optional features", []benchmark{
-		{"tls", experiment("protection --tls --token --rounds 15"), fromJSON(protection), []row{{"TLS, tokens, signed calls", rate, "without"}}},
+		{
+			"tls", experiment("protection --tls --token --rounds 15"), fromJSON(protection),
+			[]row{{"TLS, tokens, signed calls", decision, rate, "without"}},
+		},
 		{
 			"lookups", experiment("lookups --records 500000"), fromJSON(lookups),
-			[]row{{"Label lookup, 500,000 records", latency, "5,000 records"}},
+			[]row{{"Label lookup, 500,000 records", result, latency, "5,000 records"}},
 		},
-		{"idempotency", experiment("idempotency"), fromJSON(idempotency), []row{{"Idempotency keys", rate, "without"}}},
-		{"batching", experiment("batching"), fromJSON(batching), []row{{"Batching, 256 clients", rate, "without"}}},
+		{"idempotency", experiment("idempotency"), fromJSON(idempotency), []row{{"Idempotency keys", decision, rate, "without"}}},
+		{"batching", experiment("batching"), fromJSON(batching), []row{{"Batching, 256 clients", decision, rate, "without"}}},
 	}},
 	{"Clusters", []benchmark{
 		{
 			"failover",
 			command{"-test.v -test.run ^TestFailoverGap$ -failover.kills 7", "-failover.kills 1"},
 			failover,
-			[]row{{"Failover, 1 shard", gap, "no failure"}, {"Failover, 6 shards", gap, "no failure"}},
+			[]row{{"Failover, 1 shard", completion, gap, "no failure"}, {"Failover, 6 shards", completion, gap, "no failure"}},
 		},
 		{
 			"scale-out", assentBench("--scaling --tables scale-out --node-cpu 0.125"), fromJSON(scaleOut),
 			[]row{
-				{"3 shards, 3 nodes, CPU quota", rate, "1 shard"},
-				{"6 nodes, CPU quota", rate, "3 nodes"},
-				{"12 nodes, CPU quota", rate, "6 nodes"},
-				{"One table, 6 nodes, CPU quota", rate, "3 nodes"},
-				{"One table, 12 nodes, CPU quota", rate, "6 nodes"},
-				{"One table, 12 nodes, CPU quota", rate, "table in one shard"},
+				{"3 shards, 3 nodes, CPU quota", decision, rate, "1 shard"},
+				{"6 nodes, CPU quota", decision, rate, "3 nodes"},
+				{"12 nodes, CPU quota", decision, rate, "6 nodes"},
+				{"One table, 6 nodes, CPU quota", decision, rate, "3 nodes"},
+				{"One table, 12 nodes, CPU quota", decision, rate, "6 nodes"},
+				{"One table, 12 nodes, CPU quota", decision, rate, "table in one shard"},
 			},
 		},
 	}},
@@ -164,10 +178,10 @@ func ordersBenchmark(name, args string, comparisons ...comparison) benchmark {
 
 func orderCosts(workload string) []comparison {
 	return []comparison{
-		{"inside", "plain", row{workload, rate, plainCommits}},
-		{"inside", "saga", row{workload, rate, outboxSaga}},
-		{"inside", "plain", row{workload, cpuTime, plainCommits}},
-		{"inside", "saga", row{workload, cpuTime, outboxSaga}},
+		{"inside", "plain", row{workload, completion, rate, plainCommits}},
+		{"inside", "saga", row{workload, completion, rate, outboxSaga}},
+		{"inside", "plain", row{workload, completion, cpuTime, plainCommits}},
+		{"inside", "saga", row{workload, completion, cpuTime, outboxSaga}},
 	}
 }
 
@@ -179,17 +193,17 @@ func ownBenchmarks(title, form, flags string) []benchmark {
 	flags += " --concurrency 16 --duration 6s --warmup 4s"
 	return []benchmark{
 		ordersBenchmark(name, form+",bare,plain"+flags,
-			comparison{form, "plain", row{workload, rate, plainCommits}},
-			comparison{form, "bare", row{workload, rate, "floor"}},
-			comparison{form, "plain", row{workload, cpuTime, plainCommits}},
-			comparison{form, "plain", row{workload, statements, plainCommits}}),
+			comparison{form, "plain", row{workload, completion, rate, plainCommits}},
+			comparison{form, "bare", row{workload, completion, rate, "floor"}},
+			comparison{form, "plain", row{workload, completion, cpuTime, plainCommits}},
+			comparison{form, "plain", row{workload, completion, statements, plainCommits}}),
 		ordersBenchmark(name+"-hot", form+",plain --hot"+flags,
-			comparison{form, "plain", row{workload + ", hot item", rate, plainCommits}}),
+			comparison{form, "plain", row{workload + ", hot item", completion, rate, plainCommits}}),
 	}
 }
 
 func rateAndCPU(workload, baseline string) []row {
-	return []row{{workload, rate, baseline}, {workload, cpuTime, baseline}}
+	return []row{{workload, completion, rate, baseline}, {workload, completion, cpuTime, baseline}}
 }
 
 func reservationsBenchmark(title, flags string) benchmark {
@@ -199,16 +213,18 @@ func reservationsBenchmark(title, flags string) benchmark {
 
 func tpccBenchmark(name, workload, flags string) benchmark {
 	c := command{withServers + "{tpcc} -assent {assent} -dsn {postgres} -rounds 5 -duration 15s -warmup 2s" + flags, shortRounds}
-	return benchmark{name, c, fromJSON(tpcc), []row{{workload, rate, "floor"}, {workload, allCPUTime, "floor"}}}
+	rows := []row{{workload, completion, rate, "floor"}, {workload, completion, allCPUTime, "floor"}}
+	return benchmark{name, c, fromJSON(tpcc), rows}
 }
 
 func kafkaBenchmark(name, workload, update string) benchmark {
 	c := assentBench("--participants kafka --inside --dsn {kafka} --outbox {postgres} --duration 48s --update " + update)
-	return benchmark{name, c, fromJSON(broker), []row{{workload, rate, "outbox table"}, {workload, delay, "outbox table"}}}
+	rows := []row{{workload, decision, rate, "outbox table"}, {workload, decision, delay, "outbox table"}}
+	return benchmark{name, c, fromJSON(broker), rows}
 }
 
 func floorBenchmark(name, workload, flags string) benchmark {
-	return benchmark{name, assentBench(flags), fromJSON(floor), []row{{workload, rate, "floor"}}}
+	return benchmark{name, assentBench(flags), fromJSON(floor), []row{{workload, decision, rate, "floor"}}}
 }
 
 // selectBenchmarks returns the named benchmarks.

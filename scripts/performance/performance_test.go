@@ -151,11 +151,11 @@ Measured on 2026-01-02. All processes shared 2 cores (A & B).
 
 ### Payments and events through agents
 
-| workload | metric | Assent | baseline | ratio |
-|---|---|--:|---|--:|
-| PostgreSQL reservations, hot account, 256 clients | rate | 1,000/s | prepared transactions: 100/s | 10 |
-| A write and a Kafka event | rate | 1,230/s | outbox table: 12,300/s | 0.10 |
-|  | delay | 6.0 ms | outbox table: 50 ms | 0.12 |
+| workload | clients wait for | metric | Assent | baseline | ratio |
+|---|---|---|--:|---|--:|
+| PostgreSQL reservations, hot account, 256 clients | completion | rate | 1,000/s | prepared transactions: 100/s | 10 |
+| A write and a Kafka event | decision | rate | 1,230/s | outbox table: 12,300/s | 0.10 |
+|  |  | delay | 6.0 ms | outbox table: 50 ms | 0.12 |
 
 Not measured yet: ` + strings.Join(sample().missing(), ", ") + `.
 

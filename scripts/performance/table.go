@@ -12,6 +12,7 @@ import (
 const (
 	beginMarker = "<!-- begin: make performance -->\n"
 	endMarker   = "<!-- end -->\n"
+	tableHead   = "| workload | clients wait for | metric | Assent | baseline | ratio |\n|---|---|---|--:|---|--:|\n"
 )
 
 // table returns a table for each section that has results. Consecutive rows of one workload name it only once.
@@ -22,12 +23,12 @@ func table(r *results) string {
 		rows := r.rows(s.benchmarks)
 		for i, m := range rows {
 			if i == 0 {
-				fmt.Fprintf(&b, "\n### %s\n\n| workload | metric | Assent | baseline | ratio |\n|---|---|--:|---|--:|\n", s.title)
+				fmt.Fprintf(&b, "\n### %s\n\n%s", s.title, tableHead)
 			} else if m.workload == rows[i-1].workload {
-				m.workload = ""
+				m.workload, m.wait = "", ""
 			}
-			fmt.Fprintf(&b, "| %s | %s | %s | %s: %s | %s |\n",
-				m.workload, m.metric.name, amount(m.Assent)+m.metric.unit, m.baseline, amount(m.Baseline)+m.metric.unit, ratio(m.ratio()))
+			fmt.Fprintf(&b, "| %s | %s | %s | %s | %s: %s | %s |\n", m.workload, m.wait, m.metric.name,
+				amount(m.Assent)+m.metric.unit, m.baseline, amount(m.Baseline)+m.metric.unit, ratio(m.ratio()))
 		}
 	}
 	return b.String()

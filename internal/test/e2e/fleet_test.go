@@ -366,7 +366,7 @@ func (f *fleet) draw() *fleetTransaction {
 
 // submit waits for the decision, and records it for the audit.
 func (f *fleet) submit(ctx context.Context, x *fleetTransaction) {
-	submission := assent.Submission{ID: x.id, Timeout: coveredTimeout}
+	submission := assent.Submission{ID: x.id, Timeout: coveredTimeout, Decided: true}
 	if x.doomed {
 		submission.Timeout = doomedTimeout
 	}
