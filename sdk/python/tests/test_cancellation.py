@@ -50,8 +50,11 @@ class Steps:
         return True
 
     def count_statements(self, engine: Engine) -> None:
+        def count(_: object, cursor: object, statement: str, *rest: object) -> None:
+            self._cancels("PREPARE" if "PREPARE TRANSACTION" in statement else statement.split()[0])  # ends a script
+
         for name in "before_cursor_execute", "after_cursor_execute":
-            event.listen(engine, name, lambda _, cursor, statement, *rest: self._cancels(statement.split()[0]))
+            event.listen(engine, name, count)
 
     def proxy(self, environ: dict[str, Any], start_response: Callable[..., object]) -> list[bytes]:
         path, ended = environ["PATH_INFO"], self._ended
