@@ -107,6 +107,7 @@ export class Tx<Db = never> {
    * and fails the transaction with `UsageError`. Name that key in the `locks` of `run` or `join`.
    */
   lock(locks: readonly { service: string; key: string; mode?: LockMode }[]): Promise<void> {
+    if (locks.length === 0) return Promise.resolve();
     return this.#steps.step("locks", { locks }, () => undefined);
   }
 

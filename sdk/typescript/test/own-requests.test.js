@@ -107,6 +107,7 @@ describe("a named branch", () => {
   test("is the first step", async (t) => {
     const requests = recordRequests(t);
     await assent.run({ ...NAMED, wait: "decided" }, async (tx) => {
+      await tx.lock([]); // is no step
       await tx.lock([{ service: "shop-db", key: "b" }]);
       await insert(tx.db, 5);
     });
