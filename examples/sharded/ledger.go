@@ -71,7 +71,13 @@ func (l *Ledger) submit(ctx context.Context, key string, request any, plan func(
 		}
 		_, err = l.Client.Submit(ctx, assent.Submission{IdempotencyKey: &key, Labels: labels, Operations: operations})
 		if aborted, ok := errors.AsType[*assent.AbortedError](err); ok && aborted.Code == "not_here" {
-			continue // an account has moved since plan looked it up
+			// An account has moved since plan looked it up. The move holds its key until the directory shows that.
+			if err := l.Client.Run(ctx, func(ctx context.Context, tx *assent.Tx) error {
+				return tx.Lock(ctx, assent.Shared("directory").Of(house))
+			}); err != nil {
+				return err
+			}
+			continue
 		}
 		if rejected, ok := errors.AsType[*assent.Error](err); !ok || rejected.Reason != assent.ReasonIdempotencyKeyConflict {
 			return err

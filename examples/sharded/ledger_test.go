@@ -4,6 +4,7 @@ package sharded
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -61,6 +62,8 @@ func TestLedger(t *testing.T) {
 		{"migration", s.migration},
 		{"move", s.move},
 		{"transfer during a move", s.transferDuringMove},
+		{"transfer before the directory shows a move", s.transferBeforeRedirect},
+		{"sums with small pools", s.sumsWithSmallPools},
 		{"sum during a transfer", s.sumDuringTransfer},
 		{"sum before a fee is confirmed", s.sumBeforeConfirm},
 		{"outage", s.outage},
@@ -162,6 +165,44 @@ func (s *system) transferDuringMove(t *testing.T) {
 	s.expectBalance(t, "db-1", 20, openingBalance-100-feeCents)
 	s.expectBalance(t, "db-3", 21, openingBalance+100)
 	testkit.NoError(t, s.Move(t.Context(), 20, "db-2"))
+}
+
+// The databases apply a move one after the other. Here the old one has let the account go, but the house is late.
+func (s *system) transferBeforeRedirect(t *testing.T) {
+	var transferred chan error
+	testkit.NoError(t, s.Client.Run(t.Context(), func(ctx context.Context, tx *assent.Tx) error {
+		testkit.NoError(t, tx.Lock(ctx, assent.Exclusive("directory/26").Of(house)))
+		testkit.Value(s.DBs["db-1"].ExecContext(ctx, `INSERT INTO account VALUES (26, $1)`, openingBalance))(t)
+		testkit.Value(s.DBs["db-2"].ExecContext(ctx, `DELETE FROM account WHERE id = 26`))(t)
+		transferred = background(func() error { return s.Transfer(t.Context(), "before the redirect", 26, 27, 100) })
+		testkit.Await(t, "the transfer ends or waits", func() bool { return len(transferred) > 0 || s.someoneWaits(t) })
+		return tx.Defer(ctx, house, payload{"op": "redirect", "account": 26, "service": "db-1"})
+	}, assent.WithTimeout(time.Minute)))
+	testkit.NoError(t, <-transferred)
+	s.expectBalance(t, "db-1", 26, openingBalance-100-feeCents)
+	testkit.NoError(t, s.Move(t.Context(), 26, "db-2"))
+}
+
+// Sums that took their connections in different orders would wait for each other.
+func (s *system) sumsWithSmallPools(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	l := s.connect(t, assent.Config{}, nil)
+	for _, db := range l.DBs {
+		db.SetMaxOpenConns(1)
+	}
+	for range 5 {
+		var sums []chan error
+		for range 4 {
+			sums = append(sums, background(func() error {
+				_, err := l.Sum(ctx)
+				return err
+			}))
+		}
+		for _, sum := range sums {
+			testkit.NoError(t, <-sum)
+		}
+	}
 }
 
 // withoutLocks is a transport that makes Sum lock an unused key. It is the control for the tests of the sum.

@@ -55,9 +55,9 @@ func start(t *testing.T) *system {
 		setUp := []string{read(t, "schema.sql"), fmt.Sprintf(
 			`INSERT INTO account SELECT n, %d FROM generate_series(%d, %d, 3) n`, openingBalance, i, customers)}
 		if service == house {
-			setUp = []string{read(t, "house.sql"), fmt.Sprintf(`INSERT INTO account VALUES (%d, 0), (%d, %d);
+			setUp = []string{read(t, "house.sql"), fmt.Sprintf(`UPDATE account SET balance = %d WHERE id = %d;
 				INSERT INTO directory SELECT n, 'db-' || (n - 1) %% 3 + 1 FROM generate_series(1, %d) n`,
-				feeAccount, payoutAccount, payoutFunds, customers)}
+				payoutFunds, payoutAccount, customers)}
 		}
 		testkit.NoError(t, server.SQL(t.Context(), "postgres", "CREATE DATABASE "+database))
 		testkit.NoError(t, server.SQL(t.Context(), database, setUp...))

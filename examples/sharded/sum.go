@@ -3,6 +3,8 @@ package sharded
 import (
 	"context"
 	"database/sql"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/assent-tx/assent"
@@ -19,8 +21,9 @@ func (l *Ledger) Sum(ctx context.Context) (total int64, err error) {
 		}
 		snapshots = nil
 		var locks []assent.Lock
-		for service, db := range l.DBs { // connect first, so that a database outage blocks no writers
-			snapshot, err := db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelRepeatableRead, ReadOnly: true})
+		// Connect first, so that a database outage blocks no writers. In another order, two sums could deadlock over pools.
+		for _, service := range slices.Sorted(maps.Keys(l.DBs)) {
+			snapshot, err := l.DBs[service].BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelRepeatableRead, ReadOnly: true})
 			if err != nil {
 				return err
 			}
