@@ -48,3 +48,40 @@ func TestSchemaSufficesForRestrictedRole(t *testing.T) {
 		}
 	}
 }
+
+// The application's role finds its tables in a separate schema, which the administrator's search path lacks.
+func TestSchemaDoesNotHideMovedTables(t *testing.T) {
+	server := pgtest.Start(t)
+	run := func(statements ...string) error { return server.SQL(t.Context(), "postgres", statements...) }
+	if err := run("CREATE ROLE app"); err != nil {
+		t.Fatal(err)
+	}
+	const moved = `"Assent, EU"`
+	for _, flags := range [][]string{nil, {"--role", "app"}} {
+		_, script, _ := assent(t, "", append([]string{"schema", "postgres"}, flags...)...)
+		for _, c := range []struct {
+			name, setting, ownPath string
+			refused                bool
+		}{
+			{"a setting for the database", "IN DATABASE postgres SET search_path = public, " + moved, "public", true},
+			{"a setting for all databases", `SET search_path = "$user", public, ` + moved, "public", true},
+			{"the administrator sees the tables", "SET search_path = public, " + moved, "public, " + moved, false},
+			{"the role's tables come first", "SET search_path = " + moved + ", public", "public", false},
+			{"the role is another tenant's", "SET search_path = " + moved, "public", false},
+			{"a setting for another database", "IN DATABASE template1 SET search_path = public, " + moved, "public", false},
+		} {
+			err := run("ALTER ROLE app RESET ALL", "ALTER ROLE app IN DATABASE postgres RESET ALL", "ALTER ROLE app IN DATABASE template1 RESET ALL",
+				"DROP SCHEMA IF EXISTS public, "+moved+" CASCADE", "CREATE SCHEMA public", "CREATE SCHEMA "+moved,
+				"SET search_path = "+moved, script, "ALTER ROLE app "+c.setting)
+			if err != nil {
+				t.Fatal(err)
+			}
+			switch err := run("SET search_path = "+c.ownPath, script); {
+			case c.refused && (err == nil || !strings.Contains(err.Error(), "TABLES_ELSEWHERE")):
+				t.Errorf("%s, flags %q: got %v, want TABLES_ELSEWHERE", c.name, flags, err)
+			case !c.refused && err != nil:
+				t.Errorf("%s, flags %q: %v", c.name, flags, err)
+			}
+		}
+	}
+}
