@@ -139,6 +139,7 @@ func TestGuideCommandsRunUnderSystemd(t *testing.T) {
 	checkService(n1)
 	n1.run(d.block("Backups 1"))
 	checkUpgradeAlone(n1, d)
+	checkVolumeSnapshot(n1, d)
 
 	n1.run(d.block("Three machines 1"))
 	for i, name := range []string{"n2", "n3"} {
@@ -181,7 +182,7 @@ func TestGuideCommandsRunUnderSystemd(t *testing.T) {
 		n.run("systemctl start assent")
 	}
 	n2.await(threeVoters)
-	n2.expect("assent cluster status", "incarnation 2")
+	n2.expect("assent cluster status", "incarnation 3")
 	n2.expect(d.block("Restore 3"), "is released")
 	n2.expect("echo yes | "+d.block("Restore 4"), "the loss is accepted")
 	n2.expect(first, "committed")
@@ -222,6 +223,20 @@ func checkUpgradeAlone(m machine, d manual) {
 	}
 	m.installs(d.block("Roll back 1"), "Restarting", true)
 	m.installs("mv /etc/assent/backup.token .\n"+d.block("Get it 1")+"mv backup.token /etc/assent", "the backup failed", false)
+}
+
+// checkVolumeSnapshot makes a staging copy from a snapshot of a single node, and takes the node back to that snapshot.
+func checkVolumeSnapshot(m machine, d manual) {
+	paid := m.pay()
+	m.run(d.block("Restore 1") + "mkdir -p /mnt; mv /var/lib/assent.[0-9]* /mnt/snapshot")
+	m.run(d.block("Volume snapshots 1"))
+	m.run(d.block("Volume snapshots 3") + "test -s staging/identity.json")
+	_, rest, _ := strings.Cut(d.block("Restore 2"), "\n")
+	m.run(d.block("Volume snapshots 2") + rest)
+	m.await("assent cluster status | grep 'incarnation 2'")
+	m.expect(d.block("Restore 3"), "is released")
+	m.expect(paid, "committed")
+	m.pay()
 }
 
 // backupByTimer waits until the timer has replaced a backup with a newer one, and returns its name.
