@@ -22,7 +22,7 @@ import (
 
 // maxCommitAllocations is about 10% above the count that the test logs. Raise it only for a change that is worth
 // making every transaction more expensive.
-const maxCommitAllocations = 335
+const maxCommitAllocations = 307
 
 // Small costs add up from release to release. CPU time varies too much to show them, but allocations repeat.
 // The count covers the whole process, so the test is not parallel, and its client and participants allocate nothing.

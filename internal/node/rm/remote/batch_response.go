@@ -28,12 +28,14 @@ type BatchLine struct {
 	Rejected string
 }
 
+var errInvalidLine = errors.New("not valid JSON")
+
 // ParseBatchLine parses a line as strictly as the body of a response. After an error, ID is still set if the line
 // begins with one.
 func ParseBatchLine(line []byte) (BatchLine, error) {
 	var l BatchLine
 	var seen [6]bool
-	err := errors.New("not valid JSON")
+	err := errInvalidLine
 	if json.Valid(line) {
 		err = eachMember(line, func(name, value []byte) (err error) {
 			if string(value) == "null" && string(name) != "body" {
