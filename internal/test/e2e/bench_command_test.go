@@ -34,7 +34,7 @@ func BenchmarkCommand(b *testing.B) {
 			}
 		}
 	}
-	ctx, cancel := context.WithTimeout(b.Context(), 5*time.Minute)
+	ctx, cancel := context.WithTimeout(b.Context(), 10*time.Minute) // the clusters of --scaling can take five
 	defer cancel()
 	for b.Loop() {
 		cmd := exec.CommandContext(ctx, args[0], args[1:]...)
