@@ -186,10 +186,7 @@ func orderCosts(workload string) []comparison {
 }
 
 func ownBenchmarks(title, form, flags string) []benchmark {
-	name, workload := strings.ToLower(title)+"-"+form, title+" own branches"
-	if form == "named" {
-		workload += ", named at the begin"
-	}
+	name, workload := strings.ToLower(title)+"-"+form, title+" "+form+" branches"
 	flags += " --concurrency 16 --duration 6s --warmup 4s"
 	return []benchmark{
 		ordersBenchmark(name, form+",bare,plain"+flags,

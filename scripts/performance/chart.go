@@ -35,7 +35,11 @@ line { stroke: var(--grid) }
 func chart(r *results) string {
 	const title = "Throughput as a multiple of each workload's baseline (logarithmic; higher is better)"
 	rows := slices.DeleteFunc(r.rows(benchmarks), func(m measuredRow) bool { return m.metric != rate })
-	low, high, description := 0.1, 10.0, r.caption()
+	caption := r.origin.caption() // the full caption would not fit
+	if len(r.Updated) > 0 {
+		caption += " Some bars are newer."
+	}
+	low, high, description := 0.1, 10.0, caption
 	for _, m := range rows {
 		low, high = min(low, m.ratio()), max(high, m.ratio())
 		description += fmt.Sprintf("\n%s: %s times the baseline (%s).", m.workload, ratio(m.ratio()), m.baseline)
@@ -50,7 +54,7 @@ func chart(r *results) string {
 		s.rect("stripe", 0, plotTop+i*rowHeight, chartWidth, rowHeight)
 	}
 	s.text("head", margin, 26, title)
-	s.text("start", margin, 46, r.caption())
+	s.text("start", margin, 46, caption)
 	s.text("head", margin, plotTop-8, "workload")
 	s.text("head", baselineColumn, plotTop-8, "baseline")
 	for _, tick := range []float64{0.1, 1, 10} {

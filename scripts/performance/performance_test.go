@@ -95,7 +95,7 @@ func TestUpdateKeepsOtherFiguresAndNamesItsDate(t *testing.T) {
 	if err := r.update(later); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"Measured on 2026-01-02", `TPC-C, 8 clients" is from 2026-02-03`, "| 100/s | floor: 800/s |", "| 1,230/s |"} {
+	for _, want := range []string{"Measured on 2026-01-02", `on 2026-02-03: "PostgreSQL, like TPC-C`, "| 100/s | floor: 800/s |", "| 1,230/s |"} {
 		if !strings.Contains(table(r), want) {
 			t.Errorf("the table lacks %q:\n%s", want, table(r))
 		}

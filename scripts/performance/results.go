@@ -5,10 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"iter"
 	"maps"
 	"os"
 	"regexp"
 	"runtime"
+	"slices"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -153,11 +156,27 @@ func (o origin) caption() string {
 
 // caption also names the workloads that were measured after the run.
 func (r *results) caption() string {
-	text := r.origin.caption()
+	var text strings.Builder
+	text.WriteString(r.origin.caption())
+	for date, workloads := range workloadsBy(r.Updated) {
+		fmt.Fprintf(&text, "\nMeasured again on %s: %s.", date, workloads)
+	}
+	return text.String()
+}
+
+// workloadsBy takes a note for each of some benchmarks. It yields each distinct note in order, with the list of its workloads.
+func workloadsBy(notes map[string]string) iter.Seq2[string, string] {
+	workloads := map[string][]string{}
 	for _, b := range benchmarks {
-		if date := r.Updated[b.name]; date != "" {
-			text += fmt.Sprintf(" %q is from %s.", b.rows[0].workload, date)
+		if note := notes[b.name]; note != "" {
+			workloads[note] = append(workloads[note], strconv.Quote(b.rows[0].workload))
 		}
 	}
-	return text
+	return func(yield func(string, string) bool) {
+		for _, note := range slices.Sorted(maps.Keys(workloads)) {
+			if !yield(note, strings.Join(workloads[note], ", ")) {
+				return
+			}
+		}
+	}
 }

@@ -2,9 +2,7 @@ package main
 
 import (
 	"fmt"
-	"maps"
 	"math"
-	"slices"
 	"strconv"
 	"strings"
 )
@@ -50,15 +48,9 @@ func withTable(page string, r *results) (string, error) {
 
 // changeNotes lists the workloads whose figures predate a change of their benchmark.
 func changeNotes(r *results) string {
-	workloads := map[string][]string{}
-	for _, b := range benchmarks {
-		if how := r.Changed[b.name]; how != "" {
-			workloads[how] = append(workloads[how], strconv.Quote(b.rows[0].workload))
-		}
-	}
 	var notes strings.Builder
-	for _, how := range slices.Sorted(maps.Keys(workloads)) {
-		fmt.Fprintf(&notes, "\nMeasured %s, unlike in [the method](#method): %s.\n", how, strings.Join(workloads[how], ", "))
+	for how, workloads := range workloadsBy(r.Changed) {
+		fmt.Fprintf(&notes, "\nMeasured %s, unlike in [the method](#method): %s.\n", how, workloads)
 	}
 	return notes.String()
 }
