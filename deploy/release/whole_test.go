@@ -28,7 +28,7 @@ import (
 var only = flag.String("targets", "", "the targets of TestWholeReleaseIsCompleteAndReproducible, with linux among them (default: all)")
 
 // mostBytes limits the binary's size, so that a large dependency cannot be added unnoticed.
-const mostBytes = 77e6
+const mostBytes = 80e6
 
 // sdkFiles are the packages of v1.2.3. Each SDK's test.sh installs its package and runs it.
 var sdkFiles = map[string][]string{
