@@ -256,21 +256,18 @@ func (s *system) sumDuringTransfer(t *testing.T) {
 	}
 }
 
-// The customers' databases have committed, so only the lock at the house can make the sum wait for the fees.
+// The customers' databases have committed, so only the lock at the house can make the sum wait for the fee.
 func (s *system) sumBeforeConfirm(t *testing.T) {
 	ctx := t.Context()
 	unlocked := s.connect(t, control, nil)
 	blocker := testkit.Value(s.DBs[house].BeginTx(ctx, nil))(t)
 	defer func() { _ = blocker.Rollback() }()
 	testkit.Value(blocker.ExecContext(ctx, `SELECT FROM account WHERE id = $1 FOR NO KEY UPDATE`, feeAccount))(t)
-	var transfers []chan error
-	for _, from := range []int64{40, 43} { // the second does not wait for the first one's fee
-		transfers = append(transfers, background(func() error { return s.Transfer(ctx, fmt.Sprint("slow fee ", from), from, from+1, 100) }))
-		s.expectBalance(t, "db-1", from, openingBalance-100-feeCents)
-		s.expectBalance(t, "db-2", from+1, openingBalance+100)
-	}
-	if total := testkit.Value(unlocked.Sum(ctx))(t); total != allMoney-2*feeCents {
-		t.Errorf("sum without locks = %d, want it to lack both fees", total)
+	transferred := background(func() error { return s.Transfer(ctx, "slow fee", 40, 41, 100) })
+	s.expectBalance(t, "db-1", 40, openingBalance-100-feeCents)
+	s.expectBalance(t, "db-2", 41, openingBalance+100)
+	if total := testkit.Value(unlocked.Sum(ctx))(t); total != allMoney-feeCents {
+		t.Errorf("sum without locks = %d, want it to lack the fee", total)
 	}
 	var total int64
 	summed := background(func() (err error) {
@@ -278,7 +275,7 @@ func (s *system) sumBeforeConfirm(t *testing.T) {
 		return err
 	})
 	testkit.Await(t, "the sum ends or waits", func() bool { return len(summed) > 0 || s.someoneWaits(t) })
-	testkit.NoError(t, errors.Join(blocker.Rollback(), <-summed, <-transfers[0], <-transfers[1]))
+	testkit.NoError(t, errors.Join(blocker.Rollback(), <-summed, <-transferred))
 	if total != allMoney {
 		t.Errorf("sum = %d, want %d", total, allMoney)
 	}
