@@ -21,7 +21,8 @@ func (l *Ledger) Sum(ctx context.Context) (total int64, err error) {
 		}
 		snapshots = nil
 		var locks []assent.Lock
-		// Connect first, so that a database outage blocks no writers. In another order, two sums could deadlock over pools.
+		// Connect first, so that a database outage blocks no writers.
+		// Use a fixed order, or two sums can each hold a connection that the other needs.
 		for _, service := range slices.Sorted(maps.Keys(l.DBs)) {
 			snapshot, err := l.DBs[service].BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelRepeatableRead, ReadOnly: true})
 			if err != nil {
