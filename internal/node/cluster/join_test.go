@@ -236,30 +236,23 @@ func foundWithoutThird(t *testing.T, leaderTimeout time.Duration) (w *world, fir
 	}
 }
 
-// firstLevel waits until a node of a new cluster is ready, and returns the first log level that it shows. A follower is
-// ready once Raft has handed it the entries, which is a moment before it shows their level.
-func (w *world) firstLevel(m *machine) (level uint32) {
-	w.await("the node is ready, and knows its level", func() bool {
-		if level == 0 {
-			level = m.Driver.Level()
-		}
-		return level != 0 && m.Health().Ready
-	})
-	return level
-}
-
 func TestNewClusterBeginsAtTheNewestLevel(t *testing.T) {
 	w, first, startThird := foundWithoutThird(t, time.Hour)
 	w.await("two founders have elected a leader", func() bool { return first.Log.Group(0).Leader() != "" })
 	startThird()
-	if level := w.firstLevel(first); level != txn.Level {
-		t.Errorf("n1 has log level %d, want %d", level, txn.Level)
-	}
+	w.await("n1 is ready", func() bool {
+		ready, level := first.Health().Ready, first.Driver.Level()
+		if level != txn.Level && (ready || level != 0) {
+			t.Fatalf("n1 has log level %d, want %d", level, txn.Level)
+		}
+		return ready
+	})
 }
 
 func TestNewClusterDoesNotWaitForADeadFounderForEver(t *testing.T) {
 	w, first, startThird := foundWithoutThird(t, time.Second)
-	if level := w.firstLevel(first); level != txn.Floor {
+	w.await("n1 is ready without n3", func() bool { return first.Health().Ready })
+	if level := first.Driver.Level(); level != txn.Floor {
 		t.Errorf("n1 has log level %d, although n3 may support only %d", level, txn.Floor)
 	}
 	startThird()
