@@ -137,13 +137,13 @@ public final class Tx {
   }
 
   /**
-   * Acquires locks at a service.
+   * Acquires locks at a service. Without any lock, it sends nothing.
    *
    * <p>Above READ COMMITTED, the own branch has taken its snapshot by now. A new key of its service therefore does not protect its reads,
    * and fails the transaction. Name that key in {@link TxOptions#locking}, or in the annotation.
    */
   public void lock(String service, Lock... locks) {
-    attempt.lock(new TreeMap<>(Map.of(service, List.of(locks))));
+    lock(Map.of(service, List.of(locks)));
   }
 
   /** Acquires locks at several services in one step. The map's keys are the services' names. Without any lock, it sends nothing. */

@@ -141,6 +141,7 @@ class NamedBranchTest {
   void oneStepLocksKeysAtSeveralServices() {
     assent.run(TxOptions.defaults().withoutOwnBranch().decided(), tx -> {
       tx.lock(Map.of());
+      tx.lock("ledger");
       tx.lock(Map.of("shop-db", List.of(Lock.shared("accounts")), "ledger", Set.of(Lock.shared("accounts"))));
     });
     assertEquals(List.of("begin", "locks", "commit"), requests);
