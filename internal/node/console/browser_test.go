@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -60,7 +61,16 @@ var browser = sync.OnceValues(func() (context.Context, error) {
 
 // installModules installs what testdata/package-lock.json pins, unless that has been done since it changed.
 var installModules = sync.OnceValue(func() error {
-	pinned, err := os.Stat("testdata/package-lock.json")
+	file, err := os.Open("testdata/package-lock.json")
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	// `make stress` runs several test processes at once, and each installation would delete the others' files.
+	if err := syscall.Flock(int(file.Fd()), syscall.LOCK_EX); err != nil {
+		return err
+	}
+	pinned, err := file.Stat()
 	if err != nil {
 		return err
 	}

@@ -131,7 +131,7 @@ type service struct {
 }
 
 // service registers a participant that accepts every call.
-func (w *world) service(name string) *service {
+func (w *world) service(name string, capabilities ...string) *service {
 	w.t.Helper()
 	s := &service{}
 	s.answer("prepare", 200, `{"vote":"yes","results":[{"balance":"secret-result"}]}`)
@@ -147,7 +147,8 @@ func (w *world) service(name string) *service {
 	w.t.Cleanup(s.Close)
 	_, err := w.PutService(w.t.Context(), wire.ServiceSpec{
 		Name: name, PrepareURL: s.URL + "/prepare", CommitURL: s.URL + "/commit", RollbackURL: s.URL + "/rollback",
-		Actions: []wire.Action{{Name: "book", DoURL: s.URL + "/do", UndoURL: s.URL + "/undo"}},
+		Actions:      []wire.Action{{Name: "book", DoURL: s.URL + "/do", UndoURL: s.URL + "/undo"}},
+		Capabilities: capabilities,
 	})
 	testkit.NoError(w.t, err)
 	return s

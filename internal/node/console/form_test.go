@@ -73,14 +73,7 @@ func (w *world) awaitFailures(ids ...string) {
 func (w *world) owingBank(keys ...string) (bank *service, ids []string) {
 	w.t.Helper()
 	w.service("bank-a")
-	bank = w.service("bank-b")
-	s, err := w.Service(w.t.Context(), "bank-b")
-	testkit.NoError(w.t, err)
-	_, err = w.DeleteService(w.t.Context(), "bank-b")
-	testkit.NoError(w.t, err)
-	s.Capabilities = []string{"one_phase", "tombstone"}
-	_, err = w.PutService(w.t.Context(), s.ServiceSpec)
-	testkit.NoError(w.t, err)
+	bank = w.service("bank-b", "one_phase", "tombstone")
 	bank.answer("commit", 503, "secret-answer "+hostile)
 	for _, key := range keys {
 		ids = append(ids, w.submit("committing", op("bank-a", key), op("bank-b", key)))
