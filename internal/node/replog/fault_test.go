@@ -87,8 +87,9 @@ func TestWriteErrorsAreFatal(t *testing.T) {
 			return op.Kind == errorfs.OpFileWrite && strings.Contains(op.Path, "MANIFEST")
 		},
 		"manifest sync": func(op errorfs.Op) bool { return isSync(op) && strings.Contains(op.Path, "MANIFEST") },
-		"create":        func(op errorfs.Op) bool { return op.Kind == errorfs.OpCreate },
 		"disk full":     func(op errorfs.Op) bool { return op.Kind == errorfs.OpFileWrite },
+		// A failure to create a WAL file blocks the append until the process exits, so this test would hang.
+		"create": func(op errorfs.Op) bool { return op.Kind == errorfs.OpCreate && !isWAL(op.Path) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			injected := error(errorfs.ErrInjected)
