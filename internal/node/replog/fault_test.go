@@ -3,6 +3,8 @@ package replog
 import (
 	"errors"
 	"fmt"
+	"os"
+	"os/exec"
 	"strconv"
 	"strings"
 	"sync"
@@ -88,10 +90,15 @@ func TestWriteErrorsAreFatal(t *testing.T) {
 		},
 		"manifest sync": func(op errorfs.Op) bool { return isSync(op) && strings.Contains(op.Path, "MANIFEST") },
 		"disk full":     func(op errorfs.Op) bool { return op.Kind == errorfs.OpFileWrite },
-		// A failure to create a WAL file blocks the append until the process exits, so this test would hang.
-		"create": func(op errorfs.Op) bool { return op.Kind == errorfs.OpCreate && !isWAL(op.Path) },
+		"create":        func(op errorfs.Op) bool { return op.Kind == errorfs.OpCreate && !isWAL(op.Path) },
+		"create WAL":    func(op errorfs.Op) bool { return op.Kind == errorfs.OpCreate && isWAL(op.Path) },
 	} {
 		t.Run(name, func(t *testing.T) {
+			// A failed log that needs a new WAL file blocks its append until the process exits.
+			if os.Getenv(aloneVariable) == "" {
+				runAlone(t)
+				return
+			}
 			injected := error(errorfs.ErrInjected)
 			if name == "disk full" {
 				injected = syscall.ENOSPC
@@ -105,6 +112,7 @@ func TestWriteErrorsAreFatal(t *testing.T) {
 			cfg.MemTableBytes = 256 << 10
 			cfg.SnapshotAfterBytes = 100 << 10
 			cfg.TrailingEntries = 10
+			cfg.CloseTimeoutMs = 200
 			cfg.FS = errorfs.Wrap(mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
 				if armed.Load() && broken(op) {
 					return injected
@@ -114,14 +122,18 @@ func TestWriteErrorsAreFatal(t *testing.T) {
 			l := open(t, cfg)
 			lead(t, l.Group(0))
 			acknowledged := newTally()
-			var lastGood atomic.Int64
 			send := func(i int) error {
-				err := propose(l.Group(0), fmt.Sprintf("w/%d/%01000d", i, 0))
-				acknowledged.add("w", i, err)
-				if err == nil {
-					lastGood.Store(int64(i))
+				outcome := make(chan error, 1)
+				l.Group(0).Propose(fmt.Appendf(nil, "w/%d/%01000d", i, 0), func(err error) {
+					acknowledged.add("w", i, err)
+					outcome <- err
+				})
+				select {
+				case err := <-outcome:
+					return err
+				case <-l.Failed():
+					return l.Err()
 				}
-				return err
 			}
 			for i := range 20 {
 				if err := send(i); err != nil {
@@ -152,11 +164,11 @@ func TestWriteErrorsAreFatal(t *testing.T) {
 			}
 			before := l.Group(0).Stats().LastIndex
 			for range 10 {
-				if err := propose(l.Group(0), "late"); err == nil {
-					t.Fatal("acknowledged after the failure")
+				if err := propose(l.Group(0), "late"); !errors.Is(err, ErrNotAppended) {
+					t.Fatalf("a proposal after the failure: %v", err)
 				}
 			}
-			if after := l.Group(0).Stats().LastIndex; after != before {
+			if after := l.Group(0).Stats().LastIndex; after > before+1 { // one append may have been in flight
 				t.Errorf("entries %d to %d were appended after the failure", before, after)
 			}
 			crashed := mem.CrashClone(vfs.CrashCloneCfg{})
@@ -172,6 +184,18 @@ func TestWriteErrorsAreFatal(t *testing.T) {
 			inOrder(t, m.stream(), acknowledged.copy(), nil)
 			closeLog(t, l)
 		})
+	}
+}
+
+const aloneVariable = "REPLOG_TEST_ALONE"
+
+// runAlone repeats a subtest in a child process, where it may leave goroutines behind.
+func runAlone(t *testing.T) {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.v", "-test.timeout=2m", "-test.run=^"+strings.ReplaceAll(t.Name(), "/", "$/^")+"$")
+	cmd.Env = append(os.Environ(), aloneVariable+"=1")
+	if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), "--- PASS: "+t.Name()+" ") {
+		t.Errorf("%v\n%s", err, out)
 	}
 }
 

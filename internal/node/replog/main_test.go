@@ -23,6 +23,9 @@ func TestMain(m *testing.M) {
 	if dir := os.Getenv(fewVariable); dir != "" {
 		os.Exit(writeWithoutFiles(dir))
 	}
+	if os.Getenv(aloneVariable) != "" {
+		os.Exit(m.Run())
+	}
 	goleak.VerifyTestMain(m)
 }
 
