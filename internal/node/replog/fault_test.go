@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"runtime/debug"
 	"strconv"
 	"strings"
 	"sync"
@@ -92,9 +93,12 @@ func TestWriteErrorsAreFatal(t *testing.T) {
 		"disk full":     func(op errorfs.Op) bool { return op.Kind == errorfs.OpFileWrite },
 		"create":        func(op errorfs.Op) bool { return op.Kind == errorfs.OpCreate && !isWAL(op.Path) },
 		"create WAL":    func(op errorfs.Op) bool { return op.Kind == errorfs.OpCreate && isWAL(op.Path) },
+
+		"rotation sync":           func(op errorfs.Op) bool { return isSync(op) && isWAL(op.Path) && isRotating() },
+		"rotation directory sync": func(op errorfs.Op) bool { return isSync(op) && !isWAL(op.Path) && isRotating() },
 	} {
 		t.Run(name, func(t *testing.T) {
-			// A failed log that needs a new WAL file blocks its append until the process exits.
+			// A failed log that switches to a new WAL file blocks its append until the process exits.
 			if os.Getenv(aloneVariable) == "" {
 				runAlone(t)
 				return
@@ -198,6 +202,9 @@ func runAlone(t *testing.T) {
 		t.Errorf("%v\n%s", err, out)
 	}
 }
+
+// isRotating reports whether Pebble has called the file system in order to switch to a new WAL file.
+func isRotating() bool { return strings.Contains(string(debug.Stack()), "rotateWAL") }
 
 func isSync(op errorfs.Op) bool {
 	return op.Kind == errorfs.OpFileSync || op.Kind == errorfs.OpFileSyncData

@@ -24,7 +24,6 @@ func (f *diskFile) zeroAhead(n int) error {
 	}
 	info, err := f.Stat()
 	if err != nil {
-		f.disk.reportFailure("stat", f.name, err)
 		return err
 	}
 	f.filled = info.Size()

@@ -186,7 +186,8 @@ func (f *diskFile) Preallocate(offset, length int64) error {
 // space that is written, not the old file's full size.
 func (d *disk) replace(oldname, newname string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	if err := d.Remove(oldname); err != nil {
-		return nil, err
+		d.reportFailure("remove", oldname, err)
+		return d.afterCreate(nil, newname, err)
 	}
 	return d.Create(newname, category)
 }
