@@ -6,6 +6,7 @@ compared here.
 
 import ast
 import pydoc
+import re
 import sys
 import tomllib
 from pathlib import Path
@@ -43,7 +44,7 @@ def is_visible(breakage):
     """Programs cannot name a private base class, and its members are compared in the subclasses."""
     if breakage.kind is not griffe.BreakageKind.CLASS_REMOVED_BASE:
         return True
-    return not str(breakage.old_value[0]).startswith("_")
+    return not str(breakage.old_value[0]).startswith(("_", "Generic["))  # type parameters imply Generic
 
 
 def describe(breakage):
@@ -126,9 +127,10 @@ def alternatives(annotation):
         return alternatives(annotation.left) + alternatives(annotation.right)
     if isinstance(annotation, griffe.ExprSubscript) and str(annotation.left) == "Literal":
         return arguments(annotation)
-    if isinstance(annotation, griffe.ExprName) and annotation.canonical_path.startswith(f"{PACKAGE}."):
-        definition = annotation.resolved
-        if definition and definition.is_attribute and str(definition.annotation) == "TypeAlias":
+    path = annotation.canonical_path if isinstance(annotation, griffe.ExprName) else ""
+    if path.startswith(f"{PACKAGE}.") and "[" not in path:  # a type parameter's path is Owner[T]
+        definition = annotation.parent.modules_collection[path]
+        if definition.is_type_alias or (definition.is_attribute and str(definition.annotation) == "TypeAlias"):
             return alternatives(definition.value)
     return [annotation]
 
@@ -148,13 +150,14 @@ def fits(source, target):
 
 
 def all_fit(sources, targets):
-    return len(sources) == len(targets) and not any(map(misfits, sources, targets))
+    return len(sources) == len(targets) and not any(map(misfits, sources, targets, strict=False))
 
 
 def is_subclass(source, target):
     paths = [getattr(annotation, "canonical_path", str(annotation)) for annotation in (source, target)]
     if any(path.startswith(f"{PACKAGE}.") for path in paths):
-        return paths[0].rpartition(".")[2] == paths[1].rpartition(".")[2]  # it may move between private modules
+        names = [re.findall(r"\w+", path)[-1] for path in paths]  # it may move between private modules
+        return names[0] == names[1]
     if paths[0] == paths[1]:
         return True
     classes = [pydoc.locate(path) for path in paths]

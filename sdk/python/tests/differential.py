@@ -162,7 +162,7 @@ class Table(ExitStack):
         run, error = Run(self, program.function, aborts), None
         try:
             self._handle(way, run) if way in HANDLERS else getattr(self, way.replace(" ", "_"))(run)
-        except (Abort, Aborted):
+        except Abort, Aborted:
             error = "aborted"
         except Exception as other:
             error = type(other).__name__.replace("DBAPIError", "DatabaseError")  # SQLAlchemy 2.0 with asyncpg

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
 
@@ -12,7 +12,7 @@ LONG: Any = {"timeout": 600, "idle_timeout": 600, "deadline": 120}  # no timeout
 NOTHING: tuple[list[str], list[str]] = ([], [])
 BOTH = (["order"], ["paid"])
 
-Stored: TypeAlias = Callable[[], tuple[list[str], list[str]]]
+type Stored = Callable[[], tuple[list[str], list[str]]]
 
 
 class Base(DeclarativeBase): ...

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, TypeAlias
+from typing import Any
 
 import pytest
 from local_commits import BOTH, LONG, NOTHING, Stored, django_execute, django_insert, pay
@@ -11,7 +11,7 @@ from assent_tx import Client, UsageError
 
 pytestmark = pytest.mark.usefixtures("django_database")
 
-Step: TypeAlias = str | Callable[[Any], object]
+type Step = str | Callable[[Any], object]
 
 ORDER = "INSERT INTO note VALUES ('order')"
 TOUCH = "UPDATE note SET text = text"  # the mark needs a write in its own transaction

@@ -6,7 +6,7 @@ import uuid
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
-from typing import Any, TypeAlias
+from typing import Any
 
 import pytest
 from local_commits import BOTH, LONG, Note, Stored, django_execute, django_insert, pay
@@ -29,8 +29,8 @@ from assent_tx import (
 from assent_tx._nodes import Nodes
 from assent_tx.sqlalchemy import commit
 
-Reply: TypeAlias = tuple[int, dict[str, Any]]
-Place: TypeAlias = Callable[..., Any]
+type Reply = tuple[int, dict[str, Any]]
+type Place = Callable[..., Any]
 
 
 def rejection(status: int, reason: str, **metadata: str) -> Reply:

@@ -70,7 +70,7 @@ def submit(request: pytest.FixtureRequest, nodes: list[Node]) -> Iterator[Submit
                 client.submit(operations, deadline=seconds)
             else:
                 asyncio.run(asyncio.wait_for(async_client.submit(operations), seconds))
-        except (AssentError, TimeoutError):
+        except AssentError, TimeoutError:
             return False
         return True
 

@@ -5,7 +5,7 @@ import uuid
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from types import SimpleNamespace
-from typing import Any, TypeAlias
+from typing import Any
 
 import pytest
 from local_commits import BOTH, LONG, NOTHING, Note, Stored, django_insert, guide_example, pay
@@ -30,7 +30,7 @@ from assent_tx import (
 from assent_tx._nodes import Nodes, Unanswered
 from assent_tx.sqlalchemy import async_commit, commit
 
-Place: TypeAlias = Callable[..., Any]
+type Place = Callable[..., Any]
 
 
 @pytest.fixture

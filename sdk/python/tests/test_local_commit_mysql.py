@@ -5,7 +5,7 @@ import uuid
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from typing import Any, TypeAlias
+from typing import Any
 
 import pytest
 from local_commits import LONG, django_execute
@@ -20,9 +20,9 @@ pytestmark = pytest.mark.usefixtures("maria_agent")
 
 PAY = Operation("shop-db", {"statements": [{"sql": "INSERT INTO note VALUES (gen_random_uuid())"}]})
 
-Execute: TypeAlias = Callable[[str], object]
-Work: TypeAlias = Callable[[Execute], object]
-Place: TypeAlias = Callable[..., None]
+type Execute = Callable[[str], object]
+type Work = Callable[[Execute], object]
+type Place = Callable[..., None]
 
 
 def new_order() -> str:

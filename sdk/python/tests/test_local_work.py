@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from types import SimpleNamespace
-from typing import Any, TypeAlias
+from typing import Any
 
 import pytest
 from local_commits import BOTH, LONG, NOTHING, Note, Stored, django_execute, django_insert, guide_example, pay
@@ -28,7 +28,7 @@ class Local:
     before_commit: Callable[[Callable[[Transaction], object]], object]
 
 
-Place: TypeAlias = Callable[..., object]
+type Place = Callable[..., object]
 
 
 @pytest.fixture(params=["sqlalchemy", "django"])

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from dataclasses import dataclass, field
-from typing import Any, TypeAlias
+from typing import Any
 
 import httpx2
 import pytest
@@ -21,9 +21,9 @@ from assent_tx import Aborted, AsyncClient, Client, Operation, Participant, Reje
 from assent_tx.sqlalchemy import SQLAlchemy, async_reserve_first, commit, reserve_first
 from assent_tx.testing import Recorder
 
-Execute: TypeAlias = Callable[[str], object]
-Work: TypeAlias = Callable[[Execute, str], object]
-Notes: TypeAlias = Callable[[], list[str]]
+type Execute = Callable[[str], object]
+type Work = Callable[[Execute, str], object]
+type Notes = Callable[[], list[str]]
 
 HELD = rejection(504, "OUTCOME_UNKNOWN")
 

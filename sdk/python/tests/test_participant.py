@@ -47,7 +47,7 @@ def instance(name, engine, endpoints, **options):
         service = Participant(name, SQLAlchemy(engine), url=server.url, endpoints=endpoints, **options)
 
         @service.operation(locks=["notes/{text}", update("total")])
-        def write(db, payload: "Write"):
+        def write(db, payload: "Write"):  # noqa: UP037 - programs still quote annotations
             insert(db, payload.text)
             return {"price": payload.price, "transaction": current_call().transaction}
 

@@ -9,9 +9,8 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
-from importlib.metadata import version
 from types import SimpleNamespace
-from typing import Any, TypeAlias
+from typing import Any
 
 import pytest
 from local_commits import BOTH, LONG, NOTHING, Note, Stored, django_execute, django_insert, guide_example, pay
@@ -29,8 +28,8 @@ from assent_tx._tx import Attempt
 from assent_tx.sqlalchemy import add, async_reserve_first, commit, reserve_first
 from assent_tx.testing import Recorded, Recorder
 
-Execute: TypeAlias = Callable[[str], object]
-Work: TypeAlias = Callable[[Execute, Transaction], object]
+type Execute = Callable[[str], object]
+type Work = Callable[[Execute, Transaction], object]
 
 POOL = 2
 UNRELATED = Operation("maria", {"statements": [{"sql": "SELECT 1"}]})  # does not need the key that all payments lock
@@ -227,8 +226,6 @@ def until_too_slow(call: Callable[[], object]) -> None:
 def test_hung_statement_is_stopped(shop: Shop, stored: Stored) -> None:
     def hang(execute: Execute, transaction: Transaction) -> None:
         order(execute, transaction)
-        if version("sqlalchemy") == "2.0.0":  # it closes the connection before asyncpg can cancel the statement
-            execute("SET LOCAL client_connection_check_interval = 100")
         execute("SELECT pg_sleep(600)")
 
     until_too_slow(lambda: shop.place(hang, idle_timeout=0.2))

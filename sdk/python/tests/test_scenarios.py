@@ -153,7 +153,7 @@ def play(
         run(iter(scenario["steps"].split("; ")))
     except UsageError:
         outcome = "rejected"
-    except (Error, SQLAlchemyError):
+    except Error, SQLAlchemyError:
         outcome = "failed"
 
     with server.connect() as connection:

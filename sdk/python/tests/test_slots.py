@@ -44,10 +44,10 @@ class Loop:
         if (awaited := next(call.__await__(), None)) is not None:
             awaited.add_done_callback(lambda _: self.later(0, lambda: self.resume(call)))
 
-    def wait(self, future: Future[Any], _: float) -> "Until":
+    def wait(self, future: Future[Any], _: float) -> Until:
         return Until(future)
 
-    def sleep(self, seconds: float) -> "Until":
+    def sleep(self, seconds: float) -> Until:
         future = Future[None]()
         self.later(seconds, lambda: future.set_result(None))
         return Until(future)
@@ -67,7 +67,7 @@ class Until:
     def __init__(self, future: Future[Any]):
         self._future = future
 
-    def __await__(self) -> Generator[Future[Any], None, None]:
+    def __await__(self) -> Generator[Future[Any]]:
         yield self._future
 
 

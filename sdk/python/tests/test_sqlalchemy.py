@@ -8,7 +8,7 @@ import pytest
 from alembic.autogenerate import compare_metadata
 from alembic.migration import MigrationContext
 from local_commits import BOTH, LONG, pay
-from sqlalchemy import MetaData, __version__, create_engine, event, exc, insert, select, text
+from sqlalchemy import MetaData, create_engine, event, exc, insert, select, text
 from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker, create_async_engine
 from sqlalchemy.orm import Session, sessionmaker
 from support import free_ports
@@ -181,8 +181,6 @@ def test_the_isolation_level_of_the_engine_is_not_lowered(run, engine, database)
     ],
 )
 def test_a_branch_has_the_named_level_or_the_default(of_engine, of_copy, of_adapter, level, database, endpoints):
-    if of_engine == "AUTOCOMMIT" and __version__ == "2.0.0":
-        of_engine = None  # see test_an_autocommit_engine_stays_one
     engine, levels = create_engine(database, isolation_level=of_engine), []
 
     @event.listens_for(engine, "connect")  # it runs after the engine has read the default
@@ -207,11 +205,7 @@ def test_a_branch_has_the_named_level_or_the_default(of_engine, of_copy, of_adap
 
 def test_an_autocommit_engine_stays_one(run, database, notes):
     engine = create_engine(database, isolation_level="AUTOCOMMIT")
-    if __version__ == "2.0.0":
-        with pytest.raises(UsageError, match="AUTOCOMMIT"):
-            run(engine, isolation)
-    else:
-        assert run(engine, isolation) == "read committed"
+    assert run(engine, isolation) == "read committed"
     with engine.connect() as connection:
         connection.execute(insert(Note).values(text="a"))
     engine.dispose()

@@ -48,7 +48,7 @@ class Upload(BaseModel, strict=True, ser_json_bytes="hex", val_json_bytes="hex")
 class Fee(BaseModel):
     kind: Literal["fee"] = "fee"
     value: Annotated[Decimal, Field(gt=0)] | None
-    parts: list[Annotated["Fee | Remark", Field(discriminator="kind")]] = []
+    parts: list[Annotated[Fee | Remark, Field(discriminator="kind")]] = []
 
 
 class Remark(BaseModel):

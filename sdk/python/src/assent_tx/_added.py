@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any, TypeAlias
+from typing import Any
 
 from . import _json
 from ._errors import UsageError
@@ -10,7 +10,7 @@ from ._messages import checked_payload
 from ._model import Operation, Transaction, lock_list
 from ._traces import Execute, Traces
 
-BeforeCommit: TypeAlias = Callable[[Transaction], object]
+type BeforeCommit = Callable[[Transaction], object]
 
 
 def snapshot(operations: Iterable[Operation]) -> list[Operation]:

@@ -32,7 +32,7 @@ class Breaker:
         self._next_probe_at = 0.0
 
     @contextmanager
-    def admit(self) -> Iterator["Permit"]:
+    def admit(self) -> Iterator[Permit]:
         """Enclose a submission, or reject it."""
         with self._lock:
             now, probes = time.monotonic(), self._down

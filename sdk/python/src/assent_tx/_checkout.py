@@ -5,16 +5,15 @@ import contextvars
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 from ._io import Coro, spawn
 
-T = TypeVar("T")
-Wait: TypeAlias = Callable[[Future[Any]], Coro[None]]
+type Wait = Callable[[Future[Any]], Coro[None]]
 """Returns once the future is done, or raises the reason to stop waiting."""
 
 
-async def in_thread(connect: Callable[[], T], release: Callable[[T], object], wait: Wait) -> T:
+async def in_thread[T](connect: Callable[[], T], release: Callable[[T], object], wait: Wait) -> T:
     """Connect in another thread. If the wait fails, the connection is released as soon as it arrives."""
     arrived: Future[T] = Future()
 
@@ -33,7 +32,7 @@ async def in_thread(connect: Callable[[], T], release: Callable[[T], object], wa
     return arrived.result()
 
 
-async def in_task(connect: Coro[T], release: Callable[[T], Coro[None]], wait: Wait) -> T:
+async def in_task[T](connect: Coro[T], release: Callable[[T], Coro[None]], wait: Wait) -> T:
     """Like `in_thread`, for asyncio."""
 
     def abandon(task: asyncio.Task[T]) -> None:

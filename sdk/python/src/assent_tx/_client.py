@@ -4,10 +4,11 @@ import functools
 import inspect
 import ssl
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, Unpack, cast
+from typing import Any, Concatenate, Self, Unpack, cast
 
-from ._database import DB, Database
+from ._database import Database
 from ._errors import UsageError
+from ._handlers import signature_of
 from ._io import IO, AsyncIO, BlockingIO, Coro, block
 from ._local_commit import LocalCommit
 from ._messages import check_environment
@@ -19,11 +20,8 @@ from ._return_early import BackgroundChecks
 from ._settings import Settings
 from ._tx import AsyncTx, Tx
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
-
-class _BaseClient(Generic[DB]):
+class _BaseClient[DB]:
     _io_class: Callable[[ssl.SSLContext], IO]
     _background: BackgroundChecks | None = None
 
@@ -95,7 +93,7 @@ class _BaseClient(Generic[DB]):
         options: RunOptions,
     ) -> Any:
         check_options(options, RunOptions)
-        signature = inspect.signature(function)
+        signature = signature_of(function)
         parameters = list(signature.parameters.values())
         if not parameters or parameters[0].name in ("self", "cls"):
             raise UsageError("a transactional function must take tx as its first parameter, so it cannot be a method")
@@ -127,7 +125,7 @@ class _BaseClient(Generic[DB]):
         return wrapper
 
 
-class Client(_BaseClient[DB]):
+class Client[DB](_BaseClient[DB]):
     """A synchronous client of a coordinator cluster.
 
     A transaction that returns has committed. Otherwise it raises `Aborted`, `Rejected`, `OutcomeUnknown`, or the
@@ -141,7 +139,7 @@ class Client(_BaseClient[DB]):
         """Run a transaction whose operations are all known, in one request."""
         return block(self._protocol.submit(operations, options))
 
-    def run(
+    def run[T](
         self,
         function: Callable[[Tx[DB]], T],
         *,
@@ -157,7 +155,7 @@ class Client(_BaseClient[DB]):
         result: T = block(self._protocol.run(function, locks, labels, options))
         return result
 
-    def transactional(
+    def transactional[**P, T](
         self,
         *,
         locks: Locks | Callable[..., Locks] = (),
@@ -171,7 +169,7 @@ class Client(_BaseClient[DB]):
         """
         return lambda function: self._decorate(function, locks, labels, idempotency_key, options)
 
-    def join(
+    def join[T](
         self, headers: Mapping[str, str], function: Callable[[DB], T], *, locks: Locks = (), deadline: Duration = 70
     ) -> T:
         """Run a function in an own branch of the transaction that a request's headers name, and prepare its work.
@@ -180,7 +178,7 @@ class Client(_BaseClient[DB]):
         """
         return self.join_tx(headers, lambda tx: function(tx.db), locks=locks, deadline=deadline)
 
-    def join_tx(
+    def join_tx[T](
         self, headers: Mapping[str, str], function: Callable[[Tx[DB]], T], *, locks: Locks = (), deadline: Duration = 70
     ) -> T:
         """Like `join`, but the function gets a `Tx`, through which it can add operations and messages."""
@@ -213,7 +211,7 @@ class Client(_BaseClient[DB]):
         self.close()
 
 
-class AsyncClient(_BaseClient[DB]):
+class AsyncClient[DB](_BaseClient[DB]):
     """Like `Client`, for asyncio. A canceled `run` rolls back, unless it has already requested the commit."""
 
     _io_class = AsyncIO
@@ -222,7 +220,7 @@ class AsyncClient(_BaseClient[DB]):
         """See `Client.submit`."""
         return await self._protocol.submit(operations, options)
 
-    async def run(
+    async def run[T](
         self,
         function: Callable[[AsyncTx[DB]], Awaitable[T]],
         *,
@@ -234,7 +232,7 @@ class AsyncClient(_BaseClient[DB]):
         result: T = await self._protocol.run(function, locks, labels, options)
         return result
 
-    def transactional(
+    def transactional[**P, T](
         self,
         *,
         locks: Locks | Callable[..., Locks] = (),
@@ -245,7 +243,7 @@ class AsyncClient(_BaseClient[DB]):
         """See `Client.transactional`."""
         return lambda function: self._decorate(function, locks, labels, idempotency_key, options)
 
-    async def join(
+    async def join[T](
         self,
         headers: Mapping[str, str],
         function: Callable[[DB], Awaitable[T]],
@@ -256,7 +254,7 @@ class AsyncClient(_BaseClient[DB]):
         """See `Client.join`."""
         return await self.join_tx(headers, lambda tx: function(tx.db), locks=locks, deadline=deadline)
 
-    async def join_tx(
+    async def join_tx[T](
         self,
         headers: Mapping[str, str],
         function: Callable[[AsyncTx[DB]], Awaitable[T]],

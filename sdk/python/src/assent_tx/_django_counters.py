@@ -20,7 +20,7 @@ from django.db.models.expressions import DatabaseDefault
 
 from ._errors import UsageError
 
-_protected: set["Field[Any, Any]"] = set()
+_protected: set[Field[Any, Any]] = set()
 
 
 def protect_counters(model: type[Model], *names: str) -> None:
@@ -41,7 +41,7 @@ def protect_counters(model: type[Model], *names: str) -> None:
             _Counter(field).install()
 
 
-def _counter_field(model: type[Model], name: str) -> "Field[Any, Any]":
+def _counter_field(model: type[Model], name: str) -> Field[Any, Any]:
     try:
         field: Any = model._meta.get_field(name)
     except FieldDoesNotExist:
@@ -67,7 +67,7 @@ class _Save:
 
 
 class _Counter:
-    def __init__(self, field: "Field[Any, Any]"):
+    def __init__(self, field: Field[Any, Any]):
         self._field, self._model, self._name = field, field.model, field.attname
         self._names = {field.name, field.attname}
         self._known = f"_assent_known_{field.attname}"  # an attribute of the instance, so copies and pickles keep it

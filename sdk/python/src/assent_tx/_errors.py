@@ -64,7 +64,7 @@ class Replayed(AssentError):
     `transaction` is the one that committed.
     """
 
-    def __init__(self, transaction: "Transaction"):
+    def __init__(self, transaction: Transaction):
         super().__init__(transaction)
         self.transaction = transaction
 

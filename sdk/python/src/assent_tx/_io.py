@@ -14,18 +14,17 @@ import time
 import weakref
 from collections.abc import Callable, Coroutine, Iterable
 from concurrent.futures import Future, as_completed, wait
-from typing import Any, Protocol, TypeAlias, TypeVar
+from typing import Any, Protocol
 
 import httpx2
 
-T = TypeVar("T")
-Coro: TypeAlias = Coroutine[Any, Any, T]
-Job: TypeAlias = Callable[[], Coro[None]]
+type Coro[T] = Coroutine[Any, Any, T]
+type Job = Callable[[], Coro[None]]
 
 _LIMITS = httpx2.Limits(max_connections=None, max_keepalive_connections=64)
 
 
-def block(coroutine: Coro[T]) -> T:
+def block[T](coroutine: Coro[T]) -> T:
     """Run a coroutine that never suspends."""
     try:
         coroutine.send(None)
@@ -36,7 +35,7 @@ def block(coroutine: Coro[T]) -> T:
     raise RuntimeError("a synchronous call tried to suspend")
 
 
-def in_thread(coroutine: Coro[T]) -> Future[T]:
+def in_thread[T](coroutine: Coro[T]) -> Future[T]:
     """Like `block`, in a thread that does not delay the exit of the process."""
     future: Future[T] = Future()
 
@@ -70,7 +69,7 @@ if hasattr(os, "register_at_fork"):
 _tasks: set[asyncio.Task[Any]] = set()  # the event loop holds only weak references
 
 
-def spawn(coroutine: Coro[T]) -> asyncio.Task[T]:
+def spawn[T](coroutine: Coro[T]) -> asyncio.Task[T]:
     task = asyncio.create_task(coroutine)
     _tasks.add(task)
     task.add_done_callback(_tasks.discard)
@@ -91,7 +90,7 @@ class IO(Protocol):
     async def race(self, coroutines: Iterable[Coro[bool]], grace: float) -> None:
         """Run coroutines concurrently. Once one has returned True, wait at most `grace` seconds for the others."""
 
-    async def shield(self, coroutine: Coro[T]) -> T:
+    async def shield[T](self, coroutine: Coro[T]) -> T:
         """Run a coroutine to its end, even if the caller is canceled."""
 
     def every(self, seconds: float, job: Job) -> Callable[[], object]:
@@ -137,7 +136,7 @@ class BlockingIO:
                 break
         wait(futures, grace)
 
-    async def shield(self, coroutine: Coro[T]) -> T:
+    async def shield[T](self, coroutine: Coro[T]) -> T:
         return await coroutine
 
     def every(self, seconds: float, job: Job) -> Callable[[], object]:
@@ -227,7 +226,7 @@ class AsyncIO:
             for task in tasks:
                 task.cancel()
 
-    async def shield(self, coroutine: Coro[T]) -> T:
+    async def shield[T](self, coroutine: Coro[T]) -> T:
         return await asyncio.shield(spawn(coroutine))
 
     def every(self, seconds: float, job: Job) -> Callable[[], object]:

@@ -13,7 +13,7 @@ import math
 import typing
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, AsyncExitStack, contextmanager, nullcontext
-from typing import Any, Literal, TypedDict, TypeVar
+from typing import Any, Literal, TypedDict
 
 from ._added import Added, Addition, BeforeCommit
 from ._database import check_outside, invoke
@@ -40,8 +40,6 @@ from ._settings import log
 from ._traces import lacks_savepoint
 from ._tx import Attempt
 
-T = TypeVar("T")
-
 _CHECK_WAIT = 10.0  # the least time that the check gets, even after the deadline
 _FAIL_FAST_CHECK_WAIT = 5.0  # the most that the check gets, with fail_fast, while the caller keeps a connection
 
@@ -67,7 +65,7 @@ class Deciding(typing.Protocol):
 
     added: Added
 
-    async def run(self, function: Callable[[], T]) -> T:
+    async def run[T](self, function: Callable[[], T]) -> T:
         """Call a function that uses `flush` or `execute`."""
 
     def flush(self) -> None: ...

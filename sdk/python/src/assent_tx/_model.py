@@ -4,12 +4,12 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from datetime import datetime, timedelta
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal
 
 from ._errors import Aborted
 from ._messages import checked_payload
 
-Duration: TypeAlias = float | timedelta
+type Duration = float | timedelta
 """A number is in seconds."""
 
 
@@ -39,7 +39,7 @@ class Lock:
     mode: Literal["exclusive", "shared", "update"] = "exclusive"
 
 
-Locks: TypeAlias = Iterable[str | Lock] | Lock
+type Locks = Iterable[str | Lock] | Lock
 
 
 def exclusive(key: str) -> Lock:
@@ -153,7 +153,7 @@ class KeyOutcome:
     """The keys of transactions that ended before this time may be forgotten."""
 
 
-View: TypeAlias = dict[str, Any]
+type View = dict[str, Any]
 """A JSON object from the coordinator."""
 
 COMMITTED = ("committing", "committed")

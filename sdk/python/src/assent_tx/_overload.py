@@ -4,7 +4,7 @@ import math
 import random
 import threading
 import time
-from typing import Literal, TypeAlias
+from typing import Literal
 
 from ._errors import Rejected
 from ._io import watch_forks
@@ -17,7 +17,7 @@ _MAX_BACKOFF = 5.0
 _MAX_STEP_BACKOFF = 2.0  # the total after which a step is given up, because its transaction holds locks
 _MARGIN = 0.1  # the least time that a retry needs; one that the deadline cuts off has an unknown outcome
 
-NewWork: TypeAlias = Literal["transaction", "step"]
+type NewWork = Literal["transaction", "step"]
 """The work that a request adds. Only requests that add some are given up under overload."""
 
 

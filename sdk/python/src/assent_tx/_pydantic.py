@@ -8,9 +8,9 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from copy import deepcopy
 from decimal import Decimal
-from typing import Any, TypeAlias
+from typing import Any
 
-Schema: TypeAlias = Mapping[str, Any]
+type Schema = Mapping[str, Any]
 """A node of a pydantic core schema."""
 
 _RAW_VALIDATORS = ("function-before", "function-wrap", "function-plain")
@@ -34,7 +34,7 @@ def _unquote(written: Any, original: Any) -> Any:
         by_text = {str(item): item for item in original}
         return [_unquote(item, by_text.get(str(item))) for item in written]
     if isinstance(written, list) and isinstance(original, list | tuple | deque) and len(written) == len(original):
-        return list(map(_unquote, written, original))
+        return list(map(_unquote, written, original, strict=False))
     return written
 
 

@@ -6,13 +6,11 @@ import os
 import ssl
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import Generic, TypeVar
 from urllib.parse import urlsplit
 
 from ._errors import UsageError
 
 log = logging.getLogger("assent_tx")
-T = TypeVar("T")
 
 
 def env(name: str) -> str:
@@ -46,7 +44,7 @@ def is_loopback_address(text: str) -> bool:
         return False
 
 
-class Watched(Generic[T]):
+class Watched[T]:
     """A value that is read again when its file changes. If that fails, the previous value stays."""
 
     def __init__(self, setting: str, path: str | os.PathLike[str], read: Callable[[Path], T]):

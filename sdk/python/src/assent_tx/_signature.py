@@ -36,7 +36,7 @@ def _parse(texts: Iterable[str]) -> list[bytes]:
     return keys
 
 
-def load_verifier(keys: Iterable[str] | None) -> "Verifier | None":
+def load_verifier(keys: Iterable[str] | None) -> Verifier | None:
     if keys is not None:
         parsed = _parse([keys] if isinstance(keys, str) else keys)
         return Verifier(lambda: parsed)

@@ -21,14 +21,13 @@ from collections import OrderedDict
 from collections.abc import Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
-from typing import TypeAlias
 
 from ._errors import Rejected
 from ._io import IO, watch_forks
 
 _SLOW_SUBMISSION = 0.25  # the interval at which a submission without a response is tested for being stuck
 
-Slot: TypeAlias = Future[None]
+Slot = Future[None]  # not a type statement, because it is also called
 """Identifies one call, and is done once the call may submit."""
 
 

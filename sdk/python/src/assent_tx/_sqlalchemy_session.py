@@ -22,12 +22,12 @@ _OTHER_BIND = (
 )
 
 
-def _reject_early_hooks(session: "BranchSession") -> None:
+def _reject_early_hooks(session: BranchSession) -> None:
     if session.dispatch.after_commit and not session.in_nested_transaction() and not session.is_committing:
         raise UsageError(f"call flush() instead of commit(): {EARLY_HOOKS}")
 
 
-def _check_attach(session: "BranchSession", instance: object) -> None:
+def _check_attach(session: BranchSession, instance: object) -> None:
     session.check_usable()
     # After a retry, it would look as if its INSERT or UPDATE had been stored.
     # A flush listener is exempt, because it runs anew in each attempt. SQLAlchemy-Continuum's adds a row that it has
@@ -54,14 +54,14 @@ def _same_target(bind: object, engine: Engine) -> bool:
     return {**bind.get_execution_options(), **ignored} == {**engine.get_execution_options(), **ignored}
 
 
-def _note_begin(session: "BranchSession", transaction: SessionTransaction) -> None:
+def _note_begin(session: BranchSession, transaction: SessionTransaction) -> None:
     # SQLAlchemy sends SAVEPOINT only with the block's first statement, which may follow a step.
     is_block = transaction.origin in (SessionTransactionOrigin.BEGIN, SessionTransactionOrigin.BEGIN_NESTED)
     if is_block and session.step_counter:
         session.step_counter.note_savepoint(transaction)
 
 
-def _note_rollback(session: "BranchSession", transaction: SessionTransaction) -> None:
+def _note_rollback(session: BranchSession, transaction: SessionTransaction) -> None:
     if session.step_counter:
         session.step_counter.note_rollback(transaction)
     # A block that the user began may roll back, because it holds only its own work.

@@ -7,11 +7,11 @@ missed. If one was, a savepoint of the addition's own is looked for.
 
 import re
 from collections.abc import Callable, Sequence
-from typing import Any, TypeAlias
+from typing import Any
 
 from ._errors import UsageError
 
-Execute: TypeAlias = Callable[[str], Sequence[Sequence[Any]]]
+type Execute = Callable[[str], Sequence[Sequence[Any]]]
 """Runs a statement in the local transaction, and returns its rows."""
 
 _COUNTERS = (
@@ -33,7 +33,7 @@ def lacks_savepoint(error: Exception) -> bool:
     return any(code in _LACKS_SAVEPOINT for code in (*cause.args[:1], *codes))
 
 
-def traces_for(dialect: str) -> "Traces":
+def traces_for(dialect: str) -> Traces:
     """For any database but PostgreSQL."""
     return _Counted() if dialect in ("mysql", "mariadb") else Traces()
 

@@ -7,10 +7,9 @@ from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from datetime import datetime
-from typing import Any, Generic, Literal, TypeVar
+from typing import Any, Literal
 
 from . import _json
-from ._database import DB
 from ._errors import Aborted, AlreadyJoined, OutcomeUnknown, Rejected, UsageError
 from ._io import Coro, block, in_thread, spawn
 from ._late_lock import Snapshot
@@ -33,8 +32,6 @@ from ._overload import NewWork
 from ._settings import log
 from ._steps import Step, StepCounter
 from ._stop import Stop
-
-T = TypeVar("T")
 
 TRANSACTION_HEADER = "Assent-Transaction"
 _ROLLBACK_WAIT = 5.0  # after that, the coordinator times the transaction out
@@ -115,7 +112,7 @@ class Attempt:
                 f"transaction {self.id} is rolled back because a step was not awaited, or is still running"
             )
 
-    def step(self, verb: str, name: str, items: list[Any], pick: Callable[[list[Any]], T]) -> Coro[T]:
+    def step[T](self, verb: str, name: str, items: list[Any], pick: Callable[[list[Any]], T]) -> Coro[T]:
         """Return a step. It counts as pending from now on, so that a forgotten await cannot go unnoticed."""
         self.check_open()
         number = next(self._numbers)
@@ -379,7 +376,7 @@ def _first(results: list[Any]) -> Any:
     return results[0]
 
 
-class _Handle(Generic[DB]):
+class _Handle[DB]:
     def __init__(self, attempt: Attempt):
         self._attempt = attempt
 
@@ -402,7 +399,7 @@ class _Handle(Generic[DB]):
         self._attempt.check_open()
         return {TRANSACTION_HEADER: self.id}
 
-    def _do(self, pick: Callable[[list[Any]], T], *operations: Operation) -> Coro[T]:
+    def _do[T](self, pick: Callable[[list[Any]], T], *operations: Operation) -> Coro[T]:
         return self._attempt.step("operations", "operations", [wire_operation(op) for op in operations], pick)
 
     def _lock(self, service: str | Mapping[str, Locks], locks: tuple[str | Lock, ...]) -> Coro[None]:
@@ -414,7 +411,7 @@ class _Handle(Generic[DB]):
         return self._attempt.step("locks", "locks", items, _nothing)
 
 
-class Tx(_Handle[DB]):
+class Tx[DB](_Handle[DB]):
     """A running transaction, valid until its function returns.
 
     A step raises `Rejected` if it changed nothing, and the function may then continue. After `Aborted`, or the
@@ -470,7 +467,7 @@ class Tx(_Handle[DB]):
         return block(self._do(list, *operations))
 
 
-class AsyncTx(_Handle[DB]):
+class AsyncTx[DB](_Handle[DB]):
     """Like `Tx`, with steps that must be awaited. If one is not, the transaction is rolled back.
 
     An abort cancels the function, as `asyncio.timeout` would.
