@@ -2,7 +2,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 export const LONGEST_TIMER_MS = 2 ** 31 - 1;
 
-/** A time limit, and the caller's signal. `AbortSignal.any` could combine them, but leaks memory in Node 20. */
+/** A time limit, and the caller's signal. */
 export class Deadline {
   readonly signal: AbortSignal | undefined;
   readonly #began = performance.now();

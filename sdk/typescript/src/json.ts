@@ -1,4 +1,4 @@
-// JSON with exact integers, and access to the source text of values. Node 20 has neither.
+// JSON with exact integers, and access to the source text of arrays and objects.
 import { randomUUID } from "node:crypto";
 
 const LONG_NUMBER = /(?:^|[\s:,[])-?\d{16}/;
@@ -27,15 +27,11 @@ export type AsJson<T> = unknown extends T
 
 /** Like `JSON.parse`, but returns a `bigint` for an integer that a `number` would round. */
 export function parse(text: string): unknown {
-  const value: unknown = JSON.parse(text);
-  return LONG_NUMBER.test(text) ? parseExactly(text.trim()) : value;
+  return LONG_NUMBER.test(text) ? JSON.parse(text, reviveExactly) : JSON.parse(text);
 }
 
-function parseExactly(text: string): unknown {
-  if (!LONG_NUMBER.test(text)) return JSON.parse(text);
-  if (text.startsWith("[")) return split(text).map(parseExactly);
-  if (text.startsWith("{")) return Object.fromEntries([...members(text)].map(([name, value]) => [name, parseExactly(value)]));
-  return /^-?\d+$/.test(text) && !Number.isSafeInteger(Number(text)) ? BigInt(text) : JSON.parse(text);
+function reviveExactly(_name: string, value: unknown, { source = "" }: { source?: string } = {}): unknown {
+  return typeof value === "number" && !Number.isSafeInteger(value) && /^-?\d+$/.test(source) ? BigInt(source) : value;
 }
 
 /** JSON that `stringify` includes as it is. */

@@ -13,7 +13,7 @@ export const SUPPORTED =
 export function greetsLikeMysql({ host, port }: { host: string; port: number }): Promise<boolean> {
   const socket = connect({ host, port, signal: AbortSignal.timeout(GREETING_MS) }).on("error", ignore);
   return new Promise<boolean>((resolve) => {
-    socket.once("data", (data) => resolve(GREETING.equals(data.subarray(1, 5))));
+    socket.once("data", (data: Buffer) => resolve(GREETING.equals(data.subarray(1, 5))));
     socket.once("close", () => resolve(false));
   }).finally(() => socket.destroy());
 }
