@@ -9,7 +9,7 @@ set -euo pipefail
 . "$(dirname "$0")/common.sh"
 case ${1:-} in
   "") boot=3.5.16 profiles=lint ;;
-  --boot4) boot=4.2.0 profiles=lint,boot4 ;;
+  --boot4) boot=4.2.1 profiles=lint,boot4 ;;
   --mysql) ;;
   *) echo "usage: test.sh [--boot4 | --mysql]" >&2; exit 2 ;;
 esac
@@ -27,7 +27,7 @@ example() {
   cd "$tmp/shop"
   rm -rf "$sdk/.m2/io/github/assent-tx"
   for jar in "$sdk"/assent-*/target/assent-*-0.0.0-dev.jar; do
-    (cd "$tmp" && maven org.apache.maven.plugins:maven-install-plugin:3.1.4:install-file -Dfile="$jar")
+    (cd "$tmp" && maven org.apache.maven.plugins:maven-install-plugin:3.2.0:install-file -Dfile="$jar")
   done
   sed "s/3\.5\.16/$boot/" "$sdk/example/pom.xml" >pom.xml
   maven compile dependency:build-classpath -Dmdep.outputFile=classpath

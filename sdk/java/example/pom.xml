@@ -12,6 +12,7 @@
   <version>1</version>
 
   <properties>
+    <java.version>25</java.version>
     <assent.version>0.0.0-dev</assent.version>
   </properties>
 

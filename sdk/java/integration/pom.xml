@@ -11,7 +11,7 @@
 
   <properties>
     <tested-boot.version>${spring-boot.version}</tested-boot.version>
-    <tested-cloud.version>2025.0.0</tested-cloud.version>
+    <tested-cloud.version>2025.0.3</tested-cloud.version>
     <excluded-tests>**/AddOnsTest.java</excluded-tests>
   </properties>
 
@@ -75,12 +75,12 @@
     <dependency>
       <groupId>org.mybatis</groupId>
       <artifactId>mybatis</artifactId>
-      <version>3.5.19</version>
+      <version>3.6.0</version>
     </dependency>
     <dependency>
       <groupId>org.mybatis</groupId>
       <artifactId>mybatis-spring</artifactId>
-      <version>3.0.5</version>
+      <version>3.0.6</version>
     </dependency>
     <dependency>
       <groupId>com.mysql</groupId>
@@ -104,7 +104,7 @@
     <dependency>
       <groupId>com.alibaba</groupId>
       <artifactId>druid</artifactId>
-      <version>1.2.24</version>
+      <version>1.2.28</version>
       <scope>test</scope>
     </dependency>
     <dependency>
@@ -120,7 +120,7 @@
     <dependency>
       <groupId>com.github.siom79.japicmp</groupId>
       <artifactId>japicmp</artifactId>
-      <version>0.27.0</version>
+      <version>1.1.0</version>
       <scope>test</scope>
     </dependency>
   </dependencies>
@@ -137,7 +137,7 @@
       </plugin>
       <plugin>
         <artifactId>maven-dependency-plugin</artifactId>
-        <version>3.8.1</version>
+        <version>3.11.0</version>
         <executions>
           <execution>
             <phase>compile</phase>
@@ -171,7 +171,7 @@
       <!-- Spring Boot 4 has its support for Flyway in a separate module. -->
       <id>boot4</id>
       <properties>
-        <tested-cloud.version>2025.1.1</tested-cloud.version>
+        <tested-cloud.version>2026.0.1</tested-cloud.version>
       </properties>
       <dependencies>
         <dependency>
