@@ -12,7 +12,6 @@
 set -euo pipefail
 
 root=$(cd "$(dirname "$0")/.." && pwd)
-PATH=$root/bin/node/bin:$PATH
 
 check=
 if [ "${1:-}" = --check ]; then
@@ -56,11 +55,6 @@ if [ "$scope" != go ]; then
 	# The console is tested in a browser, which needs a font.
 	command -v chromium chromium-browser google-chrome >/dev/null || missing+=(chromium)
 	[ "$(uname)" = Darwin ] || [ -n "$(find /usr/share/fonts -name DejaVuSans.ttf 2>/dev/null)" ] || missing+=(fonts-dejavu-core)
-	# For the Python SDK. Debian's Python cannot create a virtual environment without this package.
-	python3 -c 'import ensurepip, venv' 2>/dev/null || missing+=(python3-venv)
-	# For the Java SDK, and for Kafka, which runs from jars that Maven fetches.
-	command -v javac >/dev/null || missing+=(default-jdk-headless)
-	command -v mvn >/dev/null || missing+=(maven)
 fi
 if [ "$scope" = deep ] || [ "$scope" = deploy ]; then
 	# Networks that a test cuts, in namespaces of its own.
@@ -85,18 +79,19 @@ fi
 
 at_least() { printf '%s\n' "$1" "$2" | sort --version-sort --check=quiet; }
 
-# require NAME MINIMUM FOUND stops the script if a toolchain is too old for the SDKs.
+# require NAME MINIMUM FOUND stops the script if a toolchain is missing or too old for the SDKs.
 require() {
-	at_least "$2" "$3" || fail "The SDKs need $1 $2 or later, but this system has ${3:-none that runs}. Put a newer one first on the PATH," \
+	at_least "$2" "$3" || fail "The SDKs need $1 $2 or later, but this system has ${3:-none that runs}. Put such a version first on the PATH," \
 		'or use `make deps-go test-go`. Nothing has been installed.'
 }
 
 # The programs that go into bin/, each with a script install-NAME.sh.
 programs=()
 if [ "$scope" != go ]; then
-	! command -v python3 >/dev/null || require Python 3.11 "$(python3 --version | cut -d' ' -f2)"
-	! command -v javac >/dev/null || require JDK 17 "$(javac -version 2>&1 | sed -n 's/^javac //p')"
-	{ command -v node && command -v npm && at_least v20.19 "$(node --version)"; } >/dev/null || programs+=(node)
+	require Python 3.15 "$(python3 --version 2>/dev/null | cut -d' ' -f2)"
+	require JDK 25 "$(javac -version 2>&1 | sed -n 's/^javac //p')"
+	require Maven 3.10 "$(mvn --batch-mode --version 2>/dev/null | sed -nE 's/.*Apache Maven ([0-9.]+).*/\1/p')"
+	require Node.js 26 "$(node --version 2>/dev/null | tr -d v)"
 	"$root/scripts/install-kafka.sh" --check || programs+=(kafka)
 fi
 "$root/scripts/install-nats.sh" --check || programs+=(nats)
@@ -123,13 +118,6 @@ if [ $((${#missing[@]} + ${#programs[@]})) -gt 0 ]; then
 fi
 [ -z "$check" ] || exit 0
 
-# require_package PACKAGE NAME MINIMUM checks the version that apt would install, if the package is missing.
-require_package() {
-	[[ " ${missing[*]} " == *" $1 "* ]] || return 0
-	# The JDK's version looks like 2:1.17-74.
-	require "$2" "$3" "$(LC_ALL=C apt-cache policy "$1" | sed -nE 's/^ *Candidate: ([0-9]+:1\.)?([0-9.]+).*/\2/p')"
-}
-
 install_packages() (
 	command -v apt-get >/dev/null || fail "There is no apt-get here. Install those packages (the names are Debian's) as this system does."
 	as_root=(env)
@@ -138,8 +126,6 @@ install_packages() (
 		as_root=(sudo env)
 	fi
 	"${as_root[@]}" apt-get update -qq
-	require_package python3-venv Python 3.11
-	require_package default-jdk-headless JDK 17
 	# Debian starts a service when its package is installed, unless this file forbids it.
 	if [ ${#services[@]} -gt 0 ] && [ ! -e /usr/sbin/policy-rc.d ]; then
 		trap '"${as_root[@]}" rm -f /usr/sbin/policy-rc.d' EXIT

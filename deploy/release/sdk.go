@@ -14,9 +14,9 @@ import (
 type sdk struct{ name, toolchain string }
 
 var allSDKs = []sdk{
-	{"typescript", "Node.js 20.19 or later, and npm"},
-	{"python", "Python 3.11 or later, with venv"},
-	{"java", "a JDK 17 or later, and Maven"},
+	{"typescript", "Node.js 26 or later, and npm"},
+	{"python", "Python 3.15 or later, with venv"},
+	{"java", "a JDK 25 or later, and Maven 3.10"},
 }
 
 func (k sdk) String() string { return k.name }
