@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/sdk/txcounter"
+	"github.com/assent-tx/assent/internal/text/verbatim"
 )
 
 // RunLocal calls f, and then commits like Commit. f does its work in the local transaction, and any code that gets f's
@@ -130,7 +131,7 @@ func (a *additions) add(ctx context.Context, operations []Operation) error {
 	operations = slices.Clone(operations)
 	for i := range operations { // the caller may reuse what they refer to
 		op := &operations[i]
-		payload, err := encode(op.Payload)
+		payload, err := verbatim.JSON(op.Payload)
 		if err != nil {
 			return fmt.Errorf("assent: %w", err)
 		}

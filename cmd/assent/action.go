@@ -11,7 +11,7 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/go-json-experiment/json/jsontext"
+	"encoding/json/jsontext"
 
 	"github.com/assent-tx/assent/internal/node/rm/protoschema"
 	"github.com/assent-tx/assent/internal/node/server/rest"

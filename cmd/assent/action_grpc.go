@@ -6,7 +6,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/go-json-experiment/json/jsontext"
+	"encoding/json/jsontext"
 
 	"github.com/assent-tx/assent/internal/node/rm/protoschema"
 	"github.com/assent-tx/assent/internal/node/server/rest"

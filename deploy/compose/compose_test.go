@@ -17,7 +17,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/cli"
 	"github.com/compose-spec/compose-go/v2/types"
 	"github.com/mattn/go-shellwords"
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/assent-tx/assent/deploy/internal/deploytest"
 	"github.com/assent-tx/assent/internal/test/support/testkit"

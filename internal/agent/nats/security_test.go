@@ -50,7 +50,7 @@ type key struct {
 
 func newKey(t *testing.T, kind nkeys.PrefixByte) key {
 	t.Helper()
-	pair, err := nkeys.CreatePair(kind)
+	pair, err := nkeys.CreatePair(kind, nkeys.AlgEd25519)
 	testkit.NoError(t, err)
 	public, err := pair.PublicKey()
 	testkit.NoError(t, err)

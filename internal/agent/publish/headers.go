@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/go-json-experiment/json"
+	"encoding/json/v2"
 
 	"github.com/assent-tx/assent/internal/protocol/trace"
 	"github.com/assent-tx/assent/participant"

@@ -1,7 +1,6 @@
 package clientsuite
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/rand"
@@ -14,6 +13,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/conformance"
+	"github.com/assent-tx/assent/internal/text/verbatim"
 )
 
 const (
@@ -128,14 +128,13 @@ func (s *scene) send(r *request) <-chan []byte {
 		r.TimeoutMs = cmp.Or(r.TimeoutMs, min(timeout, (10*time.Minute).Milliseconds()))
 	}
 	responses := s.world.program.number(r)
-	var line bytes.Buffer
-	enc := json.NewEncoder(&line)
-	enc.SetEscapeHTML(false)
-	if err := enc.Encode(r); err != nil {
+	line, err := verbatim.JSON(r)
+	if err != nil {
 		s.Fatalf("encode the request: %v", err)
 	}
-	s.Logf("to the program: %s", conformance.Excerpt(line.Bytes()))
-	s.world.program.write(line.Bytes())
+	line = append(line, '\n')
+	s.Logf("to the program: %s", conformance.Excerpt(line))
+	s.world.program.write(line)
 	return responses
 }
 

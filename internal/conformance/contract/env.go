@@ -17,6 +17,7 @@ import (
 	"github.com/assent-tx/assent/internal/conformance"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/rm/remote"
+	"github.com/assent-tx/assent/internal/text/verbatim"
 )
 
 // env is the environment of one running case.
@@ -129,13 +130,11 @@ func (b *branch) body(phase string) []byte {
 		}
 		fields[name] = value
 	}
-	var buf bytes.Buffer
-	enc := json.NewEncoder(&buf)
-	enc.SetEscapeHTML(false) // payload bytes are digested as they are
-	if err := enc.Encode(fields); err != nil {
+	body, err := verbatim.JSON(fields) // payload bytes are digested as they are
+	if err != nil {
 		b.env.Fatalf("encode %s: %v", phase, err)
 	}
-	return buf.Bytes()
+	return body
 }
 
 func (b *branch) key(phase string) string {

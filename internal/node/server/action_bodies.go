@@ -1,7 +1,7 @@
 package server
 
 import (
-	"github.com/go-json-experiment/json/jsontext"
+	"encoding/json/jsontext"
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/assent-tx/assent/internal/protocol/reason"

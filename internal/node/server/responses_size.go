@@ -3,7 +3,7 @@ package server
 import (
 	"encoding/base64"
 
-	"github.com/go-json-experiment/json/jsontext"
+	"encoding/json/jsontext"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/assent-tx/assent/internal/node/server/rest"

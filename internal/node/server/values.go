@@ -1,6 +1,6 @@
 package server
 
-import "github.com/go-json-experiment/json/jsontext"
+import "encoding/json/jsontext"
 
 // REST responses embed results and payloads as raw JSON. One value that a parser rejects would
 // make the whole response unreadable, so such values are left out and results_omitted is set.

@@ -20,7 +20,7 @@ var rawReaders = map[string]map[string]string{
 	"time":               {"ParseDuration": "input.Duration"},
 	"crypto/tls":         {"LoadX509KeyPair": "input.KeyPair"},
 	"flag":               {"Parse": "kong with config.Flags", "NewFlagSet": "kong with config.Flags"},
-	"go.yaml.in/yaml/v3": {"Unmarshal": "yamlfile.Parse", "NewDecoder": "yamlfile.Parse"},
+	"go.yaml.in/yaml/v4": {"Unmarshal": "yamlfile.Parse", "NewDecoder": "yamlfile.Parse"},
 }
 
 // rawMethods is like rawReaders, but for methods, which are matched by name only.

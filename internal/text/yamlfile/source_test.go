@@ -3,7 +3,7 @@ package yamlfile
 import (
 	"testing"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 )
 
 func FuzzChanges(f *testing.F) {

@@ -1,12 +1,16 @@
 package yamlfile
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
 	"sort"
 	"strings"
 	"unicode"
+
+	"go.yaml.in/yaml/v4"
 )
 
 var (
@@ -24,12 +28,14 @@ func syntaxError(text []byte) error {
 	if odd := OddLine(text); odd != "" {
 		return fmt.Errorf("invalid YAML: %s", odd)
 	}
-	// The library often names the start of the enclosing block, or the line before. The faulty line is the one with
-	// which the text first fails in the same way.
+	// The library names the start of the enclosing value, and the place where it gave up, which can be far behind the
+	// mistake. The faulty line is the one with which the text first fails in the same way within the same value.
 	lines := slices.Collect(strings.Lines(string(text)))
 	failureOf := func(n int) string {
-		// The library omits a position in the first line, so the text begins in the second.
-		if _, err := documents([]byte("\n" + strings.Join(lines[:n], ""))); err != nil {
+		_, err := documents([]byte(strings.Join(lines[:n], "")))
+		if load, ok := errors.AsType[*yaml.LoadError](err); ok {
+			return fmt.Sprintf("yaml: line %d: %s", cmp.Or(load.ContextMark.Line, load.Mark.Line), load.Message)
+		} else if err != nil {
 			return err.Error()
 		}
 		return ""
@@ -68,8 +74,8 @@ func explain(cause string, lines []string) string {
 		return "a backslash in double quotes begins an escape: use single quotes, or a block that begins with |"
 	case inFlow && innerBracket.MatchString(line), inBlock && strings.HasPrefix(innerBracket.FindString(line), "{"):
 		return "a value contains braces or brackets, which YAML reads as a mapping or a list: put the value in quotes"
-	case inFlow && strings.ContainsAny(line, "?#"):
-		return "? or # ends an unquoted value within braces or brackets: put the value in quotes"
+	case inFlow && strings.Contains(line, "#"):
+		return "# ends an unquoted value within braces or brackets: put the value in quotes"
 	case inFlow:
 		return "a brace, bracket or quote is not closed, or a comma is missing"
 	case inBlock && len(lines) > 1 && trailingComment.MatchString(lines[len(lines)-2]) && !entryStart.MatchString(line):

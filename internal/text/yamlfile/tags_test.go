@@ -11,6 +11,8 @@ func TestUnknownTagsAreRejected(t *testing.T) {
 		"é: {ü: 1, if: ! is_frozen}":        "line 1:",
 		"a: &x ! b":                         "line 1:",
 		"a:\n  - !secret word":              "line 2:",
+		"a: 1\nb: &secret$9":                "line 2:",
+		"a: &my-name_1 b\nc: *my-name_1":    "",
 		"a: !!= b":                          "line 1:",
 		"a: !!str 1\nb: '! c'\nd: e != f":   "",
 		"sql: |\n  ! a\n# ! b\nc: hello! x": "",

@@ -1,8 +1,6 @@
 package serve
 
 import (
-	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"mime"
@@ -11,6 +9,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/batch"
+	"github.com/assent-tx/assent/internal/text/verbatim"
 )
 
 // CheckMethod reports whether r has the given method. If not, it writes the error response.
@@ -55,15 +54,10 @@ func Fail(w http.ResponseWriter, status int, message string) {
 
 // Reply writes v as a JSON response.
 func Reply(w http.ResponseWriter, status int, v any) {
-	var buf bytes.Buffer
-	enc := json.NewEncoder(&buf)
-	enc.SetEscapeHTML(false)              // escaping could grow results sixfold, past the coordinator's limit
-	if err := enc.Encode(v); err != nil { // a handler returned results that are not JSON
-		buf.Reset()
-		status = http.StatusInternalServerError
-		buf.WriteString(`{"error":"the response is not valid JSON"}`)
+	body, err := verbatim.JSON(v)
+	if err != nil { // a handler returned results that are not JSON
+		status, body = http.StatusInternalServerError, []byte(`{"error":"the response is not valid JSON"}`)
 	}
-	body := bytes.TrimSuffix(buf.Bytes(), []byte("\n"))
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
 	w.WriteHeader(status)

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 )
 
 // By default, a counter refuses a NULL in its column or its min, and a NULL in its max is no limit. With nulls: zero, each counts as 0.

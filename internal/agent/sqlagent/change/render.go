@@ -7,7 +7,7 @@ import (
 	"strings"
 	"unicode"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 )
 
 // maxMessageBytes is the limit of an expectation's message.
@@ -55,14 +55,9 @@ func (r *reservation) render() (string, error) {
 	put(body, "confirm", statementsNode(r.confirm))
 	put(body, "cancel", statementsNode(r.cancel))
 
-	var out strings.Builder
-	encoder := yaml.NewEncoder(&out)
-	encoder.SetIndent(2)
-	if err := encoder.Encode(put(&yaml.Node{Kind: yaml.MappingNode}, r.name, body)); err != nil {
-		return "", err
-	}
-	err := encoder.Close()
-	return out.String(), err
+	operation := put(&yaml.Node{Kind: yaml.MappingNode}, r.name, body)
+	out, err := yaml.Dump(operation, yaml.WithV3Defaults(), yaml.WithIndent(2), yaml.WithLineWidth(-1))
+	return string(out), err
 }
 
 func (p *param) node() *yaml.Node {

@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	lru "github.com/hashicorp/golang-lru/v2"
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/assent-tx/assent/internal/node/auth/access"
 	"github.com/assent-tx/assent/internal/text/input"

@@ -1,7 +1,6 @@
 package login
 
 import (
-	"bytes"
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/hex"
@@ -12,7 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/assent-tx/assent/internal/node/durable"
 )
@@ -140,14 +139,7 @@ func edit(text []byte, name string, apply change) ([]byte, error) {
 }
 
 func encode(doc *yaml.Node, compact bool) ([]byte, error) {
-	var out bytes.Buffer
-	e := yaml.NewEncoder(&out)
-	e.SetIndent(2)
-	if compact {
-		e.CompactSeqIndent()
-	}
-	err := errors.Join(e.Encode(doc), e.Close())
-	return out.Bytes(), err
+	return yaml.Dump(doc, yaml.WithV3Defaults(), yaml.WithIndent(2), yaml.WithLineWidth(-1), yaml.WithCompactSeqIndent(compact))
 }
 
 func editList(list *yaml.Node, name string, apply change) error {

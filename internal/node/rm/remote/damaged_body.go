@@ -5,7 +5,7 @@ import (
 	"regexp"
 	"slices"
 
-	"github.com/go-json-experiment/json/jsontext"
+	"encoding/json/jsontext"
 )
 
 // objectStart matches a JSON object with a member, at the start of the body or of a line. Elsewhere in a line, it is

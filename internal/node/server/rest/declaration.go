@@ -1,8 +1,8 @@
 package rest
 
 import (
-	"github.com/go-json-experiment/json"
-	"github.com/go-json-experiment/json/jsontext"
+	"encoding/json/jsontext"
+	"encoding/json/v2"
 )
 
 // Declaration describes the parameters of an operation, and the locks that follow from them.

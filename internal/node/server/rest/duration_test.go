@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/go-json-experiment/json"
+	"encoding/json/v2"
 )
 
 func TestDurationsAcceptDaysButAreWrittenWithoutThem(t *testing.T) {

@@ -3,8 +3,8 @@ package rest
 import (
 	"io"
 
-	"github.com/go-json-experiment/json"
-	"github.com/go-json-experiment/json/jsontext"
+	"encoding/json/jsontext"
+	"encoding/json/v2"
 )
 
 // encodeOptions pass text from participants and operators through unchanged, so that an invalid byte in

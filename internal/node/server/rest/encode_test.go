@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/go-json-experiment/json/jsontext"
+	"encoding/json/jsontext"
 )
 
 // The command line sends the payload that it was given, byte by byte.
