@@ -42,8 +42,7 @@ func ExampleClient_Run() {
 		_, err = tx.Do(ctx, posting("bank-a", 1, -30), posting("bank-b", 7, 30))
 		return err
 	})
-	var unknown *assent.UnknownOutcomeError
-	if errors.As(err, &unknown) {
+	if unknown, ok := errors.AsType[*assent.UnknownOutcomeError](err); ok {
 		fmt.Printf("ask for %s later\n", unknown.ID)
 	}
 }
@@ -63,8 +62,7 @@ func ExampleClient_Submit() {
 			{Service: "bank-b", Payload: map[string]any{"transfer": id, "account": 7, "amount": 30}, Locks: []assent.Lock{assent.Exclusive("accounts/7")}},
 		},
 	})
-	var aborted *assent.AbortedError
-	if errors.As(err, &aborted) {
+	if aborted, ok := errors.AsType[*assent.AbortedError](err); ok {
 		fmt.Printf("not done: %s\n", aborted.Reason)
 	}
 }

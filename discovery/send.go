@@ -124,8 +124,7 @@ func (n *Nodes) Do(ctx context.Context, r *Request) (*Answer, error) {
 			if ctx.Err() != nil || errors.Is(err, ErrMixed) || errors.Is(err, ErrOtherCluster) || errors.Is(err, ErrClosed) {
 				return nil, after(err, last)
 			}
-			var refused *unreadyError
-			if errors.As(err, &refused) {
+			if refused, ok := errors.AsType[*unreadyError](err); ok {
 				unready = refused.response
 			}
 			if !errors.Is(last, errForeign) { // keep errForeign, which says what to fix

@@ -1,12 +1,11 @@
 package main
 
 import (
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
-
-	"encoding/json/jsontext"
 
 	"github.com/assent-tx/assent/internal/node/rm/protoschema"
 	"github.com/assent-tx/assent/internal/node/server/rest"

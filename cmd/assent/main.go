@@ -124,8 +124,7 @@ func runWith(ctx context.Context, args []string, std *streams, databases config.
 		return exitOK
 	}
 	fmt.Fprintln(std.err, "assent:", err)
-	var e *exitError
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*exitError](err); ok {
 		return e.code
 	}
 	return exitFailed

@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"encoding/json/jsontext"
 	"fmt"
 	"io"
 	"net/url"
@@ -10,8 +11,6 @@ import (
 	"text/tabwriter"
 	"time"
 	"unicode"
-
-	"encoding/json/jsontext"
 
 	"github.com/assent-tx/assent/internal/node/search"
 	"github.com/assent-tx/assent/internal/node/server/rest"

@@ -293,9 +293,14 @@ func FuzzStringStaysInItsSegment(f *testing.F) {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		value, _ := json.Marshal(text)
-		padded, _ := json.Marshal(text + "  ")
-		if !conflict(keysOf(t, "string", string(value)), keysOf(t, "string", string(padded))) {
+		quote := func(s string) string {
+			value, err := json.Marshal(s)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return string(value)
+		}
+		if !conflict(keysOf(t, "string", quote(text)), keysOf(t, "string", quote(text+"  "))) {
 			t.Errorf("%q does not conflict with its padded form", text)
 		}
 	})

@@ -3,12 +3,11 @@ package declare
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"fmt"
 	"strings"
 	"sync"
 	"unicode"
-
-	"encoding/json/jsontext"
 )
 
 // opField is the member of a payload that names its operation.

@@ -184,8 +184,7 @@ func (p *thin) work(ctx context.Context, request, key, phase string, payloads []
 	} else if r, err = p.runAndSeal(ctx, tx, key, phase, payloads, r); err != nil {
 		_ = tx.Rollback()
 		failure := map[string]any{}
-		var server *pgconn.PgError
-		if errors.As(err, &server) {
+		if server, ok := errors.AsType[*pgconn.PgError](err); ok {
 			failure["sqlstate"], failure["message"] = server.Code, server.Message
 		} else if errors.Is(err, errRefused) {
 			failure["reason"], failure["code"] = err.Error(), p.code

@@ -110,8 +110,7 @@ func unreachable(err error) bool {
 	if errors.Is(err, agentlink.ErrReadOnly) || isReadOnly(err) || errors.Is(err, agentlink.ErrIncomplete) {
 		return true
 	}
-	var network *net.OpError
-	if errors.As(err, &network) {
+	if network, ok := errors.AsType[*net.OpError](err); ok {
 		return network.Op != "remote error" // a TLS alert, such as for a missing client certificate
 	}
 	return errors.Is(err, gomysql.ErrInvalidConn) || errors.Is(err, driver.ErrBadConn) ||

@@ -1,12 +1,11 @@
 package publish
 
 import (
+	"encoding/json/v2"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
-
-	"encoding/json/v2"
 
 	"github.com/assent-tx/assent/internal/protocol/trace"
 	"github.com/assent-tx/assent/participant"

@@ -1,14 +1,13 @@
 package rabbitmq
 
 import (
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"math"
 	"slices"
 	"strconv"
 	"strings"
-
-	"encoding/json/jsontext"
 
 	"github.com/assent-tx/assent/internal/agent/publish"
 )

@@ -3,6 +3,7 @@ package redis
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"maps"
@@ -12,7 +13,6 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"encoding/json/jsontext"
 	jsonv2 "encoding/json/v2"
 
 	"github.com/assent-tx/assent/internal/text/input"

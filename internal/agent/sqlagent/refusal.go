@@ -106,8 +106,7 @@ func (e *voteError) Unwrap() error { return e.error }
 
 // WithCause returns err. If err is a no vote, WithCause records cause in it as the error that led to the vote.
 func WithCause(err, cause error) error {
-	var no *voteError
-	if errors.As(err, &no) {
+	if no, ok := errors.AsType[*voteError](err); ok {
 		no.cause = cause
 	}
 	return err

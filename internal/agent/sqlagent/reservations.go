@@ -306,15 +306,13 @@ func (r *Reservations) end(ctx context.Context, tx *sql.Tx, decision outcome.Kin
 // those operations are rehearsed.
 func (r *Reservations) failedToEnd(p plan, phase participant.Phase, err error) error {
 	cause := err
-	var no *voteError
-	if errors.As(err, &no) {
+	if no, ok := errors.AsType[*voteError](err); ok {
 		cause = no.cause
 	}
 	if errors.Is(cause, ErrKeyLocks) { // the reservation needs no repair
 		return err
 	}
-	var at *StatementError
-	if errors.As(cause, &at) {
+	if at, ok := errors.AsType[*StatementError](cause); ok {
 		p = p[at.Operation : at.Operation+1]
 	}
 	var names []string

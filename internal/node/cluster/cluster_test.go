@@ -312,8 +312,7 @@ func repeated[A any](t *testing.T, request func(context.Context) (A, error)) (A,
 }
 
 func code(err error) reason.Code {
-	var refused *reason.Error
-	if errors.As(err, &refused) {
+	if refused, ok := errors.AsType[*reason.Error](err); ok {
 		return refused.Code
 	}
 	return ""

@@ -40,7 +40,7 @@ func TestOrphanSweepCoversAllShardsAndFailsOver(t *testing.T) {
 		mu.Lock()
 		defer mu.Unlock()
 		if r.Method == http.MethodGet {
-			_ = json.NewEncoder(rw).Encode(map[string]any{"branches": slices.Collect(maps.Values(prepared))})
+			_ = json.NewEncoder(rw).Encode(map[string]any{"branches": slices.Collect(maps.Values(prepared))}) //nolint:errchkjson // the node may have disconnected
 			return
 		}
 		if r.URL.Path == "/prepare" {
@@ -124,7 +124,7 @@ func TestSweepAfterRestoreReportsOrphansWithoutRollback(t *testing.T) {
 		if b := lost.Load(); b != nil {
 			branches = append(branches, b)
 		}
-		_ = json.NewEncoder(rw).Encode(map[string]any{"branches": branches})
+		_ = json.NewEncoder(rw).Encode(map[string]any{"branches": branches}) //nolint:errchkjson // the node may have disconnected
 	}))
 	defer service.Close()
 	old.await("the service is registered", func() bool {

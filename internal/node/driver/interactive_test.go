@@ -100,8 +100,7 @@ func (s *system) step(id string, number uint32, ops ...wire.StepOperation) wire.
 }
 
 func code(err error) reason.Code {
-	var e *reason.Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*reason.Error](err); ok {
 		return e.Code
 	}
 	return ""

@@ -2,6 +2,7 @@ package server
 
 import (
 	"encoding/json/jsontext"
+
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/assent-tx/assent/internal/protocol/reason"

@@ -44,8 +44,7 @@ func backupPage(s *Server, m *method) http.Handler {
 		}
 		p := problemOf(err)
 		meter.done(begin, &p)
-		var cut truncatedError
-		if !errors.As(err, &cut) {
+		if _, ok := errors.AsType[truncatedError](err); !ok {
 			s.writeError(w, r, &p)
 			return
 		}

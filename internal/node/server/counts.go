@@ -2,10 +2,10 @@ package server
 
 import (
 	"bytes"
-	"errors"
-
 	"encoding/json/jsontext"
 	"encoding/json/v2"
+	"errors"
+
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"

@@ -51,8 +51,7 @@ type problem struct {
 // problemOf converts an error to a problem.
 func problemOf(err error) problem {
 	p := problem{err: wire.ReasonOf(err)}
-	var f failure
-	if errors.As(err, &f) {
+	if f, ok := errors.AsType[failure](err); ok {
 		p.txn = f.txn
 	}
 	code, ok := wireCodes[p.err.Code]

@@ -1,10 +1,10 @@
 package server
 
 import (
+	"encoding/json/jsontext"
 	"fmt"
 	"strconv"
 
-	"encoding/json/jsontext"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/structpb"

@@ -2,8 +2,8 @@ package server
 
 import (
 	"encoding/base64"
-
 	"encoding/json/jsontext"
+
 	"google.golang.org/protobuf/proto"
 
 	"github.com/assent-tx/assent/internal/node/server/rest"

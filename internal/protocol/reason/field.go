@@ -24,8 +24,7 @@ func (e *Error) Exceeds(field string, limit int) *Error {
 // InField names the field in both the message and the details if err is an *Error. It returns any other error,
 // including nil, unchanged.
 func InField(err error, field string) error {
-	var e *Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*Error](err); ok {
 		e.Message = fmt.Sprintf("field %q: %s", field, e.Message)
 		return e.About(field)
 	}

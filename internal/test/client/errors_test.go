@@ -72,8 +72,7 @@ func TestTimeoutErrorIncludesLastKnownState(t *testing.T) {
 			if !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "is waiting for stock: connection refused") {
 				t.Errorf("error = %v, want a cancellation that names the pending branch", err)
 			}
-			var refused *assent.Error
-			if errors.As(err, &refused) {
+			if _, ok := errors.AsType[*assent.Error](err); ok {
 				t.Errorf("the error is a rejection, which implies that nothing changed: %v", err)
 			}
 		})

@@ -311,8 +311,7 @@ func TestGatewayRejectionLeavesOutcomeUnknown(t *testing.T) {
 		if state, err := client(t, url, nil).Get(t.Context(), id); err != nil || !state.Committed() {
 			t.Fatal(path, state, err)
 		}
-		var u *assent.UnknownOutcomeError
-		if !errors.As(err, &u) {
+		if _, ok := errors.AsType[*assent.UnknownOutcomeError](err); !ok {
 			t.Errorf("%s: a commit was reported as %T: %v", path, err, err)
 		}
 	}

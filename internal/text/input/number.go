@@ -73,8 +73,7 @@ func Integer(s string) (string, error) {
 	}
 	digits, negative := strings.CutPrefix(strings.TrimPrefix(s, "+"), "-")
 	number, rest, err := Number(digits)
-	var two *TwoMeaningsError
-	if errors.As(err, &two) {
+	if two, ok := errors.AsType[*TwoMeaningsError](err); ok {
 		number, err = two.Whole, nil
 	}
 	if err != nil || rest != "" || strings.Contains(number, ".") {

@@ -30,9 +30,8 @@ func DecodePart(node *yaml.Node, what string, into any) error {
 		return err
 	}
 	err := node.Decode(into)
-	var mismatch *yaml.TypeError
-	if errors.As(err, &mismatch) { // such as a key that one mapping has twice
-		return errors.New(mismatch.Errors[0])
+	if mismatch, ok := errors.AsType[*yaml.LoadErrors](err); ok { // such as a key that one mapping has twice
+		return fmt.Errorf("line %d: %s", mismatch.Errors[0].Mark.Line, mismatch.Errors[0].Message)
 	}
 	if err != nil { // such as a mapping that merges itself
 		return fmt.Errorf("line %d: %s", node.Line, libraryError.ReplaceAllString(err.Error(), ""))

@@ -37,11 +37,10 @@ func SQLState(err error) string {
 
 // ServerError returns the server's error without the service's wrapping, or nil.
 func ServerError(err error) error {
-	var coded interface {
-		error
+	if coded, ok := errors.AsType[interface {
 		SQLState() string
-	}
-	if errors.As(err, &coded) {
+		error
+	}](err); ok {
 		return coded
 	}
 	return nil
@@ -99,8 +98,7 @@ func preparedRefusalReason(err error) string {
 		return reason
 	}
 	state := SQLState(err)
-	var preparing *prepareError
-	if errors.As(err, &preparing) {
+	if _, ok := errors.AsType[*prepareError](err); ok {
 		switch {
 		case state == noSlots:
 			return ServerMessage(err) + ": raise max_prepared_transactions, or use reservations"

@@ -34,8 +34,7 @@ func (d *Authenticator) ReadBody(w http.ResponseWriter, r *http.Request, mediaTy
 	}
 	body, err := batch.ReadAll(http.MaxBytesReader(w, r.Body, maxBytes), r.ContentLength)
 	if err != nil {
-		var tooLarge *http.MaxBytesError
-		if errors.As(err, &tooLarge) {
+		if tooLarge, ok := errors.AsType[*http.MaxBytesError](err); ok {
 			Fail(w, http.StatusRequestEntityTooLarge, fmt.Sprintf("body over the limit of %d bytes", tooLarge.Limit))
 			return nil
 		}

@@ -2,10 +2,9 @@ package remote
 
 import (
 	"bytes"
+	"encoding/json/jsontext"
 	"regexp"
 	"slices"
-
-	"encoding/json/jsontext"
 )
 
 // objectStart matches a JSON object with a member, at the start of the body or of a line. Elsewhere in a line, it is

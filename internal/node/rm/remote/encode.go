@@ -3,9 +3,8 @@ package remote
 import (
 	"encoding/hex"
 	"encoding/json"
-	"strconv"
-
 	"encoding/json/jsontext"
+	"strconv"
 
 	"github.com/assent-tx/assent/internal/node/rm"
 )

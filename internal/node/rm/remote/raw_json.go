@@ -2,10 +2,9 @@ package remote
 
 import (
 	"bytes"
+	"encoding/json/jsontext"
 	"errors"
 	"sync"
-
-	"encoding/json/jsontext"
 )
 
 // rawReader reads valid JSON without decoding it. The values that it returns alias the input.

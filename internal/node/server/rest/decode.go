@@ -2,6 +2,8 @@ package rest
 
 import (
 	"bytes"
+	"encoding/json/jsontext"
+	"encoding/json/v2"
 	"errors"
 	"fmt"
 	"io"
@@ -11,9 +13,6 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
-
-	"encoding/json/jsontext"
-	"encoding/json/v2"
 
 	"github.com/assent-tx/assent/internal/protocol/reason"
 )
@@ -29,8 +28,7 @@ func Decode(data []byte, into any, options ...json.Options) error {
 	if err == nil {
 		return nil
 	}
-	var semantic *json.SemanticError
-	if errors.As(err, &semantic) {
+	if semantic, ok := errors.AsType[*json.SemanticError](err); ok {
 		return semanticError(semantic)
 	}
 	return syntaxError(data, err)

@@ -1,10 +1,9 @@
 package rest
 
 import (
+	"encoding/json/v2"
 	"testing"
 	"time"
-
-	"encoding/json/v2"
 )
 
 func TestDurationsAcceptDaysButAreWrittenWithoutThem(t *testing.T) {

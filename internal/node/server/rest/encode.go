@@ -1,10 +1,9 @@
 package rest
 
 import (
-	"io"
-
 	"encoding/json/jsontext"
 	"encoding/json/v2"
+	"io"
 )
 
 // encodeOptions pass text from participants and operators through unchanged, so that an invalid byte in

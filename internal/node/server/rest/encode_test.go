@@ -1,11 +1,10 @@
 package rest
 
 import (
+	"encoding/json/jsontext"
 	"strings"
 	"testing"
 	"time"
-
-	"encoding/json/jsontext"
 )
 
 // The command line sends the payload that it was given, byte by byte.

@@ -1,14 +1,13 @@
 package rest
 
 import (
+	"encoding/json/v2"
 	"maps"
 	"os"
 	"reflect"
 	"slices"
 	"strings"
 	"testing"
-
-	"encoding/json/v2"
 
 	"github.com/assent-tx/assent/internal/test/support/testkit"
 )

@@ -1,10 +1,9 @@
 package rest
 
 import (
-	"fmt"
-
 	"encoding/json/jsontext"
 	"encoding/json/v2"
+	"fmt"
 )
 
 // Status is the body of every error: google.rpc.Status.

@@ -1,10 +1,9 @@
 package rest
 
 import (
-	"time"
-
 	"encoding/json/jsontext"
 	"encoding/json/v2"
+	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/text/input"

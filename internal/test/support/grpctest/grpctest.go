@@ -5,12 +5,12 @@ package grpctest
 import (
 	"context"
 	_ "embed"
+	"encoding/json/jsontext"
 	"net"
 	"path"
 	"strings"
 	"testing"
 
-	"encoding/json/jsontext"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
