@@ -17,7 +17,7 @@ import (
 
 // stripeMock is pinned here rather than in go.mod, so that users of the module do not depend on it.
 // Its specification must be that of apiVersion.
-const stripeMock = "github.com/stripe/stripe-mock@v0.208.0"
+const stripeMock = "github.com/stripe/stripe-mock@v0.203.0"
 
 var (
 	binDir  string // has stripe-mock, assent, and this example as stripe
