@@ -51,6 +51,10 @@ type branch struct {
 	results  [][]byte
 	items    []work
 	position int // of the operation that has run last
+
+	// The term and the attempt of the latest call that executed operations.
+	term    uint64
+	attempt uint32
 }
 
 type work struct {
@@ -192,14 +196,15 @@ func (p *part) execute(c *shard.Call, row sim.Outcome, d *shard.CallDone) {
 		}
 		d.Response, d.Results, d.Execution = shard.Executed, b.results[first:last], b.name
 		return
-	case first < n:
+	case first < n && (c.Term != b.term || c.Attempt >= b.attempt): // only a delayed call may have old and new operations
 		p.w.Fail("%s received operations %d to %d of %s, but has already executed %d", p.name, first, last, c.ID, n)
 	}
 	if b == nil {
 		b = &branch{name: string(rune('A'+p.lives%26)) + c.ID.String()[30:]}
 		p.open[c.ID] = b
 	}
-	for _, op := range c.Operations {
+	b.term, b.attempt = c.Term, c.Attempt
+	for _, op := range c.Operations[n-first:] {
 		var before [32]byte
 		if len(b.digests) > 0 {
 			before = b.digests[len(b.digests)-1]
