@@ -12,7 +12,7 @@ ruff check .
 ruff format --check .
 
 runs='participant:django participant:sqlalchemy-async client:sqlalchemy client:sqlalchemy-async'
-with_oldest='django_counters local_commit private_members sqlalchemy'
+with_oldest='django_counters django_signals local_commit private_members sqlalchemy'
 if [ "${ASSENT_TEST_MATRIX:-}" = whole ]; then
 	runs="participant:sqlalchemy $runs client:django"
 	with_oldest='branch_savepoints client differential_sqlalchemy failures local_commit local_work lock_waits private_members'
@@ -38,9 +38,10 @@ status=0
 mypy || status=1
 ../check-api.sh python python tests/api.py || status=1
 pytest -q || status=1
-uv pip install --quiet --python .venv --no-deps --target .venv/oldest --requirement requirements-oldest.txt || status=1
+# The SDK recognizes a library by the directory site-packages in its path.
+uv pip install --quiet --python .venv --no-deps --target .venv/oldest/site-packages --requirement requirements-oldest.txt || status=1
 # shellcheck disable=SC2046,SC2086 # lists of words
-PYTHONPATH=$PWD/.venv/oldest pytest -q $(printf 'tests/test_%s.py ' $with_oldest) || status=1
+PYTHONPATH=$PWD/.venv/oldest/site-packages pytest -q $(printf 'tests/test_%s.py ' $with_oldest) || status=1
 if [ "${ASSENT_TEST_MATRIX:-}" = whole ]; then
 	uv pip install --quiet --python .venv --no-deps --target .venv/addons --requirement requirements-addons.txt || status=1
 	PYTHONPATH=$PWD/.venv/addons pytest -q tests/addons || status=1
