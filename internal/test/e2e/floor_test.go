@@ -71,7 +71,14 @@ func upgradeBelowFloor(t *testing.T, r *release) {
 	serves := func(n *serveproc.Process) {
 		t.Helper()
 		for shard := range uint32(shards) {
-			if response := succeed(n, "/v1/transactions", submission(shard)); !strings.Contains(response, `"commit`) {
+			body, status, response := submission(shard), 0, ""
+			testkit.EventuallyContext(ctx, t, func() error { // a new node that has won an election refuses until it has yielded
+				if status, response = testkit.Send(ctx, t, http.MethodPost, n.URL+"/v1/transactions", body); status >= http.StatusInternalServerError {
+					return fmt.Errorf("shard %d through %s: status %d, %s", shard, n.Name, status, response)
+				}
+				return nil
+			})
+			if status != http.StatusOK || !strings.Contains(response, `"commit`) {
 				t.Fatalf("shard %d does not commit through %s: %s", shard, n.Name, response)
 			}
 		}
