@@ -30,8 +30,11 @@ export function parse(text: string): unknown {
   return LONG_NUMBER.test(text) ? JSON.parse(text, reviveExactly) : JSON.parse(text);
 }
 
-function reviveExactly(_name: string, value: unknown, { source = "" }: { source?: string } = {}): unknown {
-  return typeof value === "number" && !Number.isSafeInteger(value) && /^-?\d+$/.test(source) ? BigInt(source) : value;
+function reviveExactly(_name: string, value: unknown, context?: { source: string }): unknown {
+  if (typeof value !== "number" || Number.isSafeInteger(value)) return value;
+  // npm only warns about an old Node, whose parser would round the number.
+  if (!context) throw new TypeError("reading a large JSON number needs Node 26 or later");
+  return /^-?\d+$/.test(context.source) ? BigInt(context.source) : value;
 }
 
 /** JSON that `stringify` includes as it is. */

@@ -64,3 +64,9 @@ test("an operation's copy is encoded again only after its payload was read or re
     '{"service":"bank"}',
   );
 });
+
+test("a large integer is not rounded if the runtime hides its source text", (t) => {
+  const original = JSON.parse;
+  t.mock.method(JSON, "parse", (text, revive) => original(text, (name, value) => revive(name, value)));
+  assert.throws(() => parse("9007199254740993"), /needs Node 26/);
+});
