@@ -17,10 +17,12 @@ var rawReaders = map[string]map[string]string{
 		"ExpandEnv": "input.Path", "ReadFile": "input.ReadFile", "Open": "input.ReadFile",
 		"DirFS": "input.ReadFile", "OpenRoot": "input.ReadFile",
 	},
-	"time":               {"ParseDuration": "input.Duration"},
-	"crypto/tls":         {"LoadX509KeyPair": "input.KeyPair"},
-	"flag":               {"Parse": "kong with config.Flags", "NewFlagSet": "kong with config.Flags"},
-	"go.yaml.in/yaml/v4": {"Unmarshal": "yamlfile.Parse", "NewDecoder": "yamlfile.Parse"},
+	"time":       {"ParseDuration": "input.Duration"},
+	"crypto/tls": {"LoadX509KeyPair": "input.KeyPair"},
+	"flag":       {"Parse": "kong with config.Flags", "NewFlagSet": "kong with config.Flags"},
+	"go.yaml.in/yaml/v4": {
+		"Unmarshal": "yamlfile.Parse", "NewDecoder": "yamlfile.Parse", "Load": "yamlfile.Parse", "NewLoader": "yamlfile.Parse",
+	},
 }
 
 // rawMethods is like rawReaders, but for methods, which are matched by name only.
