@@ -18,21 +18,7 @@ import (
 )
 
 // differs maps each deliberate break to the words with which the changelog names it.
-var differs = map[string]string{
-	"assent bench --batching: gone":              "`--batching`",
-	"assent bench --by-hand: gone":               "`--by-hand`",
-	"assent bench --history: gone":               "`--history`",
-	"assent bench --idempotency: gone":           "`--idempotency`",
-	"assent bench --records: gone":               "`--records`",
-	"assent bench --suite: gone":                 "`--suite`",
-	"assent bench --tls: gone":                   "`--tls`",
-	"assent bench --token: gone":                 "`--token`",
-	"assent bench --viewers: gone":               "`--viewers`",
-	"assent restore --no-hold: gone":             "`--no-hold`",
-	"assent schema postgres --no-tables: gone":   "`--no-tables`",
-	"assent serve --no-idempotency-header: gone": "`--no-idempotency-header`",
-	"assent serve --no-one-phase-messages: gone": "`--no-one-phase-messages`",
-}
+var differs = map[string]string{}
 
 var recordUsage = flag.String("usage.record", "", "write all commands and flags to this file (scripts/record-release.sh)")
 

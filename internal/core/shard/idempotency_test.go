@@ -47,26 +47,6 @@ func (s *scenario) commitProposed() {
 	}
 }
 
-// A node that sees the level applied takes a free derived key for permanently free.
-func TestNoDerivedKeyBeginsAfterTheLevelRecord(t *testing.T) {
-	for _, derivedFirst := range []bool{true, false} {
-		s := newScenario(scenarioDefaults())
-		s.term = 1
-		s.step(&Lead{Term: s.term, Level: txn.LevelHeaderKeys - 1})
-		s.commitProposed()
-		first, second := Event(keyedOpen(1, KeyLookup{Derived: true})), Event(&RaiseLevel{Level: txn.LevelHeaderKeys})
-		if !derivedFirst {
-			first, second = second, first
-		}
-		s.step(first)
-		s.step(second)
-		s.commitProposed()
-		if st := s.sh.State(); (st.Get(testID(1)) != nil) != derivedFirst || st.Level() != txn.LevelHeaderKeys {
-			t.Errorf("the derived key came first: %t\n%s", derivedFirst, &s.out)
-		}
-	}
-}
-
 // During the last step of protecting a cluster, some nodes require authentication and others do not.
 func TestSharedAndOwnKeyInFlightBeginOnce(t *testing.T) {
 	for _, sharedFirst := range []bool{true, false} {

@@ -11,7 +11,7 @@ import (
 
 // beforeThePromise returns a state of the previous release that has forgotten seven transactions.
 func beforeThePromise(t *testing.T, keysUsed bool) *State {
-	s := withEntry(t, ownedState(t), AppendLevel(nil, Floor))
+	s := withEntry(t, ownedState(t), AppendLevel(nil, LevelKeyPromise-1))
 	s.lastForgotten, s.keysUsed = 7, keysUsed
 	return s
 }

@@ -109,7 +109,7 @@ func TestPartitionDepthNeedsItsLevel(t *testing.T) {
 	if got := CommandLevel(putOf(withDepth(mailer("a"), 2))); got != LevelPartitionDepth {
 		t.Errorf("a registration with a depth needs level %d, want %d", got, LevelPartitionDepth)
 	}
-	if got := CommandLevel(putOf(withDepth(mailer("a"), 0))); got > Floor {
-		t.Errorf("a registration without a depth needs level %d, want at most %d", got, Floor)
+	if got := CommandLevel(putOf(withDepth(mailer("a"), 0))); got >= LevelPartitionDepth {
+		t.Errorf("a registration without a depth needs level %d, want less than %d", got, LevelPartitionDepth)
 	}
 }

@@ -135,6 +135,17 @@ func level18State(t *testing.T) *State {
 		putOf(omittingPartitions(preparingMailer("new", sdkCapabilities))), putOf(omittingPartitions(mailer("other"))))
 }
 
+// level19State has operations that have run early, messages in runs, a partition depth, a header as a key, and a key period.
+func level19State(t *testing.T) *State {
+	keyed := append(AppendHeaderKeyed(nil, testID(3), "shop", "order/4711"), openCommand(testID(3))...)
+	s := withEntry(t, New(0, 1), slices.Concat(level19OfEach(), runsOfEach(),
+		[][]byte{putOf(withDepth(mailer("a"), 2)), keyed, AppendKeyPeriod(nil, 60_000)})...)
+	if s.Get(testID(1)).Branches[0].Early() == nil || !s.Get(testID(7)).Branches[0].Action.InRuns || s.KeyHolder("shop", "order/4711") == nil {
+		t.Fatalf("a record was ignored:\n%s", s)
+	}
+	return s
+}
+
 func TestLaterLevelsAreAppliedAsReleased(t *testing.T) {
 	for _, release := range []struct {
 		commit, file string // a golden file, and the git commit whose code wrote it
@@ -151,6 +162,7 @@ func TestLaterLevelsAreAppliedAsReleased(t *testing.T) {
 		{"1a63d8cc", "snapshot-v19.bin", level17State(t, 0)},
 		{"1a63d8cc", "snapshot-v19-shard1.bin", level17State(t, 1)},
 		{"83f90bc3", "snapshot-v19-level18.bin", level18State(t)},
+		{"122d8cf3", "snapshot-v20.bin", level19State(t)},
 	} {
 		t.Run(release.commit, func(t *testing.T) {
 			released, err := os.ReadFile("testdata/golden/" + release.file)

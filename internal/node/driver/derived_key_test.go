@@ -17,26 +17,24 @@ func derived(id, key string) wire.Submission {
 	return s
 }
 
-func TestDerivedKeyOnlyReplaysOnceTheLevelHasRisen(t *testing.T) {
+func TestDerivedKeyOnlyReplays(t *testing.T) {
 	t.Parallel()
 	s := &system{t: t, dir: t.TempDir(), shards: 1, peers: silentPeers{}}
 	s.launch()
 	t.Cleanup(s.close)
-	s.driver.SetMinMemberLevel(txn.LevelHeaderKeys - 1)
+	s.driver.SetMinMemberLevel(txn.Level)
 	testkit.NoError(t, s.driver.WaitReady(t.Context()))
 	s.register(newFake(t, "a"), nil)
 	s.register(newFake(t, "b"), nil)
-	first := s.submit(derived(driver.NewID().ForKey(orderKey).String(), orderKey))
+	first := s.submit(keyed(driver.NewID().ForKey(orderKey).String(), orderKey))
 	reader, read := newFake(t, "reader"), derived("", "poll")
 	reader.script(func(string) (int, string) { return http.StatusOK, `{"vote":"read_only"}` })
 	s.register(reader, func(spec *wire.ServiceSpec) { spec.Capabilities = []string{"tombstone", "read_only"} })
 	read.Operations = []wire.Operation{op("reader", "k")}
-	if s.submit(read); !s.submit(read).Replayed {
-		t.Error("below the level, a read has not kept its derived key")
-	}
+	stored := keyed("", "poll")
+	stored.Operations = read.Operations
+	s.submit(stored)
 
-	s.driver.SetMinMemberLevel(txn.LevelHeaderKeys)
-	testkit.Await(t, "the level rises", func() bool { return s.driver.Level() == txn.LevelHeaderKeys })
 	for _, id := range []string{"", first.ID} { // a node repeats a forwarded request with the same id
 		if got := s.submit(derived(id, orderKey)); got.ID != first.ID || !got.Replayed {
 			t.Errorf("with the id %q: got %+v, want a replay of %s", id, got, first.ID)

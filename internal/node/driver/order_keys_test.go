@@ -93,18 +93,6 @@ func TestPlannerDerivesOrderKeys(t *testing.T) {
 	}
 }
 
-func TestRetryAcrossTheUpgradeHasTheSameDigests(t *testing.T) {
-	s := &wire.Submission{Operations: []wire.Operation{keyedRecords("a")}}
-	after, _ := kafkaPlanner(txn.LevelRuns).begin(NewID(), s)
-	before, _ := kafkaPlanner(txn.Floor).begin(NewID(), s)
-	if before.Digest != after.Digest || before.Branches[0].Digest != after.Branches[0].Digest {
-		t.Error("the digests differ")
-	}
-	if level := txn.CommandLevel(txn.AppendBegin(nil, before)); level > txn.Floor || before.Branches[0].Action.Order != "" {
-		t.Errorf("before the upgrade, the record needs level %d and has %+v", level, before.Branches[0].Action)
-	}
-}
-
 func TestDerivedKeyKeepsOnePhaseAndOrdersLater(t *testing.T) {
 	p := kafkaPlanner(txn.LevelRuns)
 	write := wire.Operation{Service: "db", Payload: []byte("1")}

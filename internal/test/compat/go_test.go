@@ -18,28 +18,7 @@ import (
 )
 
 // goDiffers maps each deliberate break to the words with which the changelog names it.
-var goDiffers = map[string]string{
-	"assent.Config.LenientJoins: removed":                        "`LenientJoins`",
-	"assent.Config.PoolTimeouts: removed":                        "`PoolTimeouts`",
-	"assentv1.TransactionServiceClient.AcceptHistoryLoss: added": "`AcceptHistoryLoss`",
-	"participant.(*Call).AsReservation: removed":                 "`AsReservation`",
-	"participant.(*Participant).AllowOwnBranches: removed":       "`AllowOwnBranches`",
-	"participant.(*Participant).CanGroup: removed":               "`CanGroup`",
-	"participant.(*Participant).CommitScript: removed":           "`CommitScript`",
-	"participant.(*Participant).Definition: removed":             "`Definition`",
-	"participant.(*Participant).NewGroupScript: removed":         "`NewGroupScript`",
-	"participant.(*Participant).Prepared: removed":               "`Prepared`",
-	"participant.(*Participant).Script: removed":                 "`Script`",
-	"participant.(*Participant).StoreDefinition: removed":        "`StoreDefinition`",
-	"participant.(*Participant).VoteOnOwnBranch: removed":        "`VoteOnOwnBranch`",
-	"participant.Config.Reservations: removed":                   "`Config.Reservations`",
-	"participant.GroupCall: removed":                             "`GroupCall`",
-	"participant.GroupScript: removed":                           "`GroupScript`",
-	"participant.IsRegistered: removed":                          "`participant.IsRegistered`",
-	"participant.Reservations: removed":                          "`Reservations`",
-	"participant.Script: removed":                                "`Script`",
-	"participant.Statement: removed":                             "`Statement`",
-}
+var goDiffers = map[string]string{}
 
 // Programs that were compiled with the Go packages of the previous release compile with today's.
 func TestGoPackagesStayCompatible(t *testing.T) {
