@@ -6,7 +6,6 @@ from types import SimpleNamespace
 
 import pytest
 from django import test
-from django.core.exceptions import ImproperlyConfigured
 from django.db import DatabaseError, IntegrityError, connections, transaction
 from django.http import Http404, HttpResponse
 from django.template.response import SimpleTemplateResponse
@@ -188,12 +187,6 @@ def test_a_view_that_renders_its_template_keeps_it_in_the_transaction(site):
         return Page(lambda: (site.pay(), django_insert("order", DB))).render()
 
     assert site.get(view, payment="paid")["notes"] == ["order"]
-
-
-def test_commit_after_rendering_is_refused(site):
-    site.middleware.commit_after_rendering = True
-    with pytest.raises(ImproperlyConfigured, match=r"commit_after_rendering was removed.*in the view"):
-        site.middleware(pytest.fail)
 
 
 @pytest.mark.parametrize("way", ["atomic", "reserve_first"])

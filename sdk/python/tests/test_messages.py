@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from pydantic import BaseModel, Field
 
-from assent_tx import AsyncClient, Client, Operation, UsageError
+from assent_tx import Client, Operation
 from assent_tx._added import snapshot
 from assent_tx._model import wire_operation
 
@@ -72,10 +72,3 @@ def test_submit_rejects_bytes() -> None:
 )
 def test_other_payloads_are_left_alone(operation: Operation) -> None:
     assert wire_operation(operation)["payload"] is operation.payload
-
-
-@pytest.mark.parametrize("client", [Client, AsyncClient])
-def test_the_removed_variable_is_refused(client: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("ASSENT_ALLOW_BYTES_IN_VALUE", "true")
-    with pytest.raises(UsageError, match=r"ASSENT_ALLOW_BYTES_IN_VALUE was removed.*value_base64"):
-        client()

@@ -11,7 +11,6 @@ from ._errors import UsageError
 from ._handlers import signature_of
 from ._io import IO, AsyncIO, BlockingIO, Coro, block
 from ._local_commit import LocalCommit
-from ._messages import check_environment
 from ._model import Duration, KeyOutcome, Locks, Operation, Transaction, lock_list
 from ._nodes import Nodes
 from ._protocol import KeyedRunOptions, Labels, LocalSettings, Protocol, RunOptions, SubmitOptions, Trace, check_options
@@ -65,7 +64,6 @@ class _BaseClient[DB]:
                 `reserve_first` also before it submits. The next query may get another connection, so this is unsafe if
                 any code relies on an earlier SET, such as one that selects a tenant.
         """
-        check_environment()
         settings = Settings(endpoints, token, tls)
         self._io = self._io_class(settings.tls)
         local = LocalSettings(fail_fast, late_constraints, untraced_additions, reserve_first_limit, release_connections)

@@ -3,10 +3,25 @@
 from collections.abc import Mapping
 from contextlib import suppress
 
-from ._errors import Rejected
-from ._model import COMMITTED, View
+from ._errors import AssentError, Rejected
+from ._model import COMMITTED, Transaction, View
 
 _MAX_KEY_BYTES = 255
+
+
+class Replayed(AssentError):
+    """The work is done: another call with the same idempotency key has committed, so this one has no result.
+
+    `transaction` is the one that committed.
+    """
+
+    def __init__(self, transaction: Transaction):
+        super().__init__(transaction)
+        self.transaction = transaction
+
+    def __str__(self) -> str:
+        holder = self.transaction
+        return f"transaction {holder.id} has already committed with the idempotency key {holder.idempotency_key!r}"
 
 
 def key_of(options: Mapping[str, object]) -> str | None:

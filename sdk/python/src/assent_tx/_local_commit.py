@@ -17,8 +17,9 @@ from typing import Any, Literal, TypedDict
 
 from ._added import Added, Addition, BeforeCommit
 from ._database import check_outside, invoke
-from ._errors import Aborted, LocalCommitLost, OutcomeUnknown, Rejected, Replayed, UsageError
+from ._errors import Aborted, LocalCommitLost, OutcomeUnknown, Rejected, UsageError
 from ._expiry import Expiry, time_for_mark
+from ._idempotency import Replayed
 from ._io import Coro
 from ._model import (
     Duration,

@@ -3,22 +3,10 @@
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
-from ._errors import UsageError
-from ._settings import env
-
 _ADVICE = (
     'send "value_base64": base64.b64encode(data).decode(), or a string in "value_text". '
     "If the action does not belong to a broker's agent, decode the bytes into a string"
 )
-
-
-def check_environment() -> None:
-    """Refuse to start a program that relies on a removed variable, rather than fail at its first message."""
-    if env("ASSENT_ALLOW_BYTES_IN_VALUE"):
-        raise UsageError(
-            "ASSENT_ALLOW_BYTES_IN_VALUE was removed, so unset it. "
-            f"In place of bytes in the messages[].value of an action named publish, {_ADVICE}"
-        )
 
 
 def checked_payload(action: str | None, payload: Any) -> Any:

@@ -9,8 +9,8 @@ from typing import Any, NoReturn
 
 from ._added import snapshot
 from ._client import AsyncClient, Client, _BaseClient
-from ._errors import Aborted, Refusal, Rejected, Replayed, UsageError
-from ._idempotency import key_of
+from ._errors import Aborted, Refusal, Rejected, UsageError
+from ._idempotency import Replayed, key_of
 from ._ids import new_id
 from ._io import IO
 from ._local_commit import CommitOptions, Deciding, LocalCommit
