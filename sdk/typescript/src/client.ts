@@ -20,7 +20,6 @@ import { Ids } from "./ids.js";
 import { Joined } from "./joined.js";
 import type { Local } from "./local.js";
 import { commitArguments, commitLocally, type LocalWork } from "./local-commit.js";
-import { rejectBytesVariable } from "./messages.js";
 import { assertOutside, inside } from "./nesting.js";
 import type { Scope } from "./nodes.js";
 import { checkOptions } from "./options.js";
@@ -46,7 +45,6 @@ const TRIES = 10;
 const RESERVE_FIRST_LIMIT = 128;
 /** How long a call keeps trying beyond its transaction's timeout. */
 const GRACE_MS = 10_000;
-const UPGRADE = "upgrade every node of the cluster: this one does not support branches that are named at the begin";
 
 /** The headers of a request, from `node:http` or the Fetch API. */
 export type IncomingHeaders = { get(name: string): string | null } | Record<string, string | string[] | undefined>;
@@ -67,7 +65,6 @@ export class Assent<Db = never> {
 
   constructor(options: AssentOptions<Db> = {}) {
     checkOptions("Assent", options, CLIENT_OPTIONS);
-    rejectBytesVariable();
     this.#reserveFirstLimit = options.reserveFirstLimit ?? RESERVE_FIRST_LIMIT;
     if (!Number.isInteger(this.#reserveFirstLimit) || this.#reserveFirstLimit < 1)
       throw new UsageError("reserveFirstLimit must be a whole number of at least 1");
@@ -377,7 +374,7 @@ export class Assent<Db = never> {
       });
     } catch (error) {
       named?.connection.release();
-      throw explainOldNode(error);
+      throw error;
     }
   }
 
@@ -403,11 +400,6 @@ export class Assent<Db = never> {
     );
     return { deadline, trace: Object.fromEntries(sendable) };
   }
-}
-
-function explainOldNode(error: unknown): unknown {
-  if (!(error instanceof Rejected) || error.reason !== "UNKNOWN_FIELD" || error.details.field !== "operations") return error;
-  return new Rejected(error.reason, "the begin cannot carry operations", { ...error.details, hint: UPGRADE });
 }
 
 function transactionIn(headers: IncomingHeaders): string {

@@ -13,7 +13,7 @@ import { type Dialect, isLocal, type Local } from "./local.js";
 import { constraintChecks, type GiveUp, LocalTransaction } from "./local-transaction.js";
 import { checkOptions } from "./options.js";
 import type { Operation, Transaction } from "./transaction.js";
-import { asLibrary, rejectQueueSwitch } from "./typeorm.js";
+import { asLibrary } from "./typeorm.js";
 
 export type LocalWork<Db, T> = (db: Db, operations: Operations<Db>) => T | PromiseLike<T>;
 
@@ -63,7 +63,6 @@ export function commitArguments<Options extends object, Db, T>(
     throw new UsageError('commit needs a database and a function, as in commit(localPg("shop-db", pool), work)');
   const options = typeof second === "function" ? {} : second;
   checkOptions("commit", options, CALL_OPTIONS);
-  rejectQueueSwitch(local);
   return { options, work };
 }
 

@@ -1,17 +1,6 @@
 // The check of messages for a broker's agent.
 import { types } from "node:util";
-import { UsageError } from "./errors.js";
 import { isObject } from "./json.js";
-import { env } from "./settings.js";
-
-/** A program that relies on this variable must fail at its start, and not at its first message. */
-export function rejectBytesVariable(): void {
-  if (env("ASSENT_ALLOW_BYTES_IN_VALUE") === undefined) return;
-  throw new UsageError(
-    "ASSENT_ALLOW_BYTES_IN_VALUE is no longer supported: unset it, and send bytes in a message's value_base64. " +
-      "If the receiver expects a Buffer's JSON form, send buffer.toJSON() as the value",
-  );
-}
 
 /**
  * Returns the operation, unless a message has bytes as its `value`. JSON has no bytes, so consumers would get an object

@@ -2,7 +2,6 @@
 // record: a statement whose effect a rollback undoes together with the work around it.
 import { causes } from "./database.js";
 import { messageOf, UsageError } from "./errors.js";
-import type { HeldRecords } from "./held-records.js";
 import { newId } from "./ids.js";
 import { isObject } from "./json.js";
 
@@ -77,8 +76,8 @@ export const RECORD_PREFIX = "SET LOCAL assent.added_";
 
 /** A record is a local setting. Its value is unique, because a test's outer transaction keeps the settings of earlier calls. */
 export class PostgresRecords extends Records {
-  /** Set if the connection holds records back. */
-  held: HeldRecords | undefined;
+  /** Set if the connection holds records back: see `HeldRecords.end`. */
+  held: { end(): boolean } | undefined;
   readonly #token = newId();
 
   override async begin(): Promise<void> {

@@ -21,7 +21,6 @@ import { checkOptions } from "./options.js";
 import { ENDED, hasCode } from "./records.js";
 import type { Slots } from "./slots.js";
 import type { Operation, Transaction } from "./transaction.js";
-import { rejectQueueSwitch } from "./typeorm.js";
 
 /**
  * The share of the allowed time that the wait for a connection may take. The rest is for the function. Otherwise an
@@ -71,7 +70,6 @@ export function reserveFirstArguments<Options extends object, Db, T>(
     throw new UsageError("reserveFirst takes its options before the function, as in reserveFirst(shop, [debit], options, work)");
   const options = typeof third === "function" ? {} : (third ?? {});
   checkOptions("reserveFirst", options, CALL_OPTIONS);
-  rejectQueueSwitch(local);
   assertOutside("pass its tx or db, and add the operations to that transaction instead of calling reserveFirst");
   return { options, call: { local, operations: operations.map(copyOperation), work } };
 }

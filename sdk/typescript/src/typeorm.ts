@@ -10,7 +10,6 @@
 // A queue may run a subscriber's statement as well as a late task. So its statements pass while TypeORM awaits subscribers,
 // provided that they cannot store anything without the operations: before the COMMIT or ROLLBACK, and after a successful COMMIT.
 import { AsyncLocalStorage } from "node:async_hooks";
-import { UsageError } from "./errors.js";
 import { isObject } from "./json.js";
 import type { Method } from "./statements.js";
 
@@ -27,15 +26,6 @@ const BEFORE_ROLLBACK = "BeforeTransactionRollback";
 export const QUEUE_HINT =
   "; a subscriber's statement from a shared queue also counts as late after a rollback or a failed COMMIT: " +
   "send it through the DataSource";
-
-/** An adapter is the application's own object and may have any members, so `checkOptions` cannot judge it. */
-export function rejectQueueSwitch(adapter: object): void {
-  if (Reflect.get(adapter, "allowQueuedStatements") === undefined) return;
-  throw new UsageError(
-    "an adapter has no option allowQueuedStatements: remove it, and send a rollback subscriber's queued statements " +
-      "through the DataSource",
-  );
-}
 
 export interface TypeormManager {
   queryRunner: QueryRunner;

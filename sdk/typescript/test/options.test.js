@@ -23,19 +23,8 @@ test("a client rejects the options that earlier releases had", () => {
     assert.throws(() => new Assent({ endpoints: ADDRESS, [name]: true }), { message: new RegExp(`${name}: .*changelog`) });
 });
 
-test("adapters reject the options that earlier releases had", async () => {
+test("an adapter rejects an option that earlier releases had", () => {
   assert.throws(() => localPrisma("shop-db", prisma, undefined, { allowBatches: true }), unknown("allowBatches"));
-  const queued = { ...local, allowQueuedStatements: true };
-  await assert.rejects(new Recorder().commit(queued, assert.fail), unknown("allowQueuedStatements"));
-  await assert.rejects(new Recorder().reserveFirst(queued, [PAY], assert.fail), unknown("allowQueuedStatements"));
-});
-
-test("a client does not start with ASSENT_ALLOW_BYTES_IN_VALUE", (t) => {
-  t.after(() => delete process.env.ASSENT_ALLOW_BYTES_IN_VALUE);
-  process.env.ASSENT_ALLOW_BYTES_IN_VALUE = "true";
-  assert.throws(() => new Assent({ endpoints: ADDRESS }), { name: "UsageError", message: /ALLOW_BYTES_IN_VALUE.*value_base64/ });
-  process.env.ASSENT_ALLOW_BYTES_IN_VALUE = "";
-  assert.doesNotThrow(() => new Assent({ endpoints: ADDRESS }));
 });
 
 test("everything that takes options rejects an unknown one", async () => {
