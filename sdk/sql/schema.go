@@ -14,3 +14,8 @@ var PostgreSQL string
 //
 //go:embed mysql.sql
 var MySQL string
+
+// MySQLJoint is a script like MySQL, with the procedures of joint commits. It also runs on MariaDB.
+//
+//go:embed mysql_joint.sql
+var MySQLJoint string

@@ -13,10 +13,10 @@ import (
 )
 
 // currentRevision is the first release whose functions are today's. It is empty until there is one.
-const currentRevision = "122d8cf3"
+const currentRevision = ""
 
 // earlierRevisions has the first release of each earlier revision.
-var earlierRevisions = []string{"d9ccf9b", "8260a213", "693effde", "292c6129", "776d22f6", "260a4211", "9383e7b8"}
+var earlierRevisions = []string{"d9ccf9b", "8260a213", "693effde", "292c6129", "776d22f6", "260a4211", "9383e7b8", "122d8cf3"}
 
 const (
 	// definitions describes all routines and who may run them, without their comments.
