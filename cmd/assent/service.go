@@ -329,7 +329,8 @@ func healthText(s *rest.Service) string {
 			since)
 	case h.Failures > 0 && cause == failure.ErrorInBody:
 		return fmt.Sprintf("reports errors with a successful status since %s, last error: %s; "+
-			"to say what they mean: assent service put with --done-body, --undone-body or --refused-body", since, quoteIfNeeded(h.LastError))
+			"to say what they mean: assent service put with --done-body, --undone-body or --refused-body, "+
+			"or else --any-body", since, quoteIfNeeded(h.LastError))
 	case h.Failures > 0 && cause == failure.Unavailable:
 		return fmt.Sprintf("unavailable since %s, last error: %s; once it is fixed: assent service wake %s",
 			since, quoteIfNeeded(h.LastError), s.Name)

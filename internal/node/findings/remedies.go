@@ -15,7 +15,7 @@ func remediesFor(v *wire.Service, cause failure.Cause, lastError string) []Remed
 		return advise("It is slow",
 			"Register it with a longer timeout: --action-timeout for an action, --prepare-timeout or --finish-timeout for other calls.")
 	case failure.ErrorInBody:
-		return errorBodyRemedies(" Only an HTML page needs --any-body, which hides real errors too.")
+		return errorBodyRemedies("an HTML page, or JSON without a constant member")
 	case failure.WrongResponder:
 		return []Remedy{
 			{
@@ -60,7 +60,7 @@ func remediesFor(v *wire.Service, cause failure.Cause, lastError string) []Remed
 			},
 		}
 	case failure.ErrorInMessage:
-		return errorBodyRemedies("")
+		return errorBodyRemedies("a message without a constant field")
 	case failure.Unencodable:
 		return advise("The registration does not fit the stored payload or result",
 			"Keep the descriptors, and register an undo_request that needs only what is stored. "+
@@ -86,11 +86,13 @@ func remediesFor(v *wire.Service, cause failure.Cause, lastError string) []Remed
 }
 
 // errorBodyRemedies is for an action whose 2xx has a body that looks like an error. aboutPages ends the first advice.
-func errorBodyRemedies(aboutPages string) []Remedy {
+// errorBodyRemedies is for a response that looks like an error. indescribable names the successes that no description matches.
+func errorBodyRemedies(indescribable string) []Remedy {
 	return []Remedy{
 		{
-			Case:   "That response means success",
-			Advice: "Describe a success with --done-body or --undone-body. Until then, the call is repeated." + aboutPages,
+			Case: "That response means success",
+			Advice: "Describe a success with --done-body or --undone-body. Until then, the call is repeated. " +
+				"If a success is " + indescribable + ", use --any-body, which hides real errors too.",
 		},
 		{
 			Case:   "That response is a refusal, such as a declined payment",

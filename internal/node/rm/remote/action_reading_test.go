@@ -67,7 +67,17 @@ func TestErrorBodiesIn2xxResponsesAreDetected(t *testing.T) {
 		{json, `{"code":500,"msg":"failed"}`, true},
 		{json, `{"statusCode":"502"}`, true},
 		{json, `{"ok":"false"}`, true},
+		{json, `{"errorCode":"5","errorMessage":"Access denied"}`, true},
+		{json, `{"status":200,"errorMessage":"timed out"}`, true},
+		{json, `{"data":{"success":true},"errorMessage":"timed out"}`, true},
+		{json, `{"errorCode":0,"errorMessage":"declined","success":false}`, true},
+		{json, `{"success":true,"errorMessage":"declined","status":"failed"}`, true},
 
+		{json, `{"errorCode":"0","errorMessage":"Успешно"}`, false},
+		{json, `{"errorMessage":"成功","errorCode":0}`, false},
+		{json, `{"errorMessage":"No Error","errorCode":"E000","Status":"SUCCESS"}`, false},
+		{json, `{"ok":true,"errorMessage":"No Error"}`, false},
+		{json, `{"success":"true","errorMessage":"No Error","fee":NaN}`, false},
 		{json, `{"errors":[ ],"errorMessage":"Success","Error":"none"}`, false},
 		{json, "{\"errors\":{\n}}", false},
 		{json, `{"code":200,"status":"paid","success":0}`, false},
@@ -86,8 +96,8 @@ func TestErrorBodiesIn2xxResponsesAreDetected(t *testing.T) {
 			r := ask(t, cl, act(phase), offering(a))
 			page := c.failed && strings.Contains(r.Reason, "an HTML page")
 			failed := r.Kind == rm.Indefinite && r.Cause == failure.ErrorInBody
-			if failed && (strings.Contains(r.Reason, "any_body") != page || strings.Contains(r.Reason, "done_bodies") == page) {
-				t.Errorf("%s %.60q: only a page needs any_body, and JSON needs a description: %.300s", phase, c.body, r.Reason)
+			if failed && (!strings.Contains(r.Reason, "any_body") || strings.Contains(r.Reason, "done_bodies") == page) {
+				t.Errorf("%s %.60q: every error offers any_body, and only JSON can be described: %.300s", phase, c.body, r.Reason)
 			}
 			if failed != c.failed || !failed && r.Kind != success {
 				t.Errorf("%s %.60q: unexpected result %.200s", phase, c.body, told(r))

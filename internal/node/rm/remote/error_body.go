@@ -13,18 +13,45 @@ import (
 //
 // Package protoschema keeps the members with these names when it cannot decode a whole response.
 func reportsError(name, value []byte) bool {
-	text := func() string { return strings.ToLower(strings.Trim(string(value), `"`)) }
 	switch strings.ToLower(string(name)) {
-	case "error", "errors", "errormessage":
-		return !emptyValue(value) && !slices.Contains([]string{"null", "false", "0", "ok", "success", "none"}, text())
+	case "error", "errors":
+		return hasErrorText(value)
 	case "success", "ok":
-		return text() == "false"
+		return bareText(value) == "false"
 	case "code", "status", "statuscode", "status_code":
-		code, err := strconv.Atoi(text())
-		return err == nil && code >= 400 && code <= 599 || slices.Contains([]string{"error", "fail", "failed"}, text())
+		text := bareText(value)
+		code, err := strconv.Atoi(text)
+		return err == nil && code >= 400 && code <= 599 || slices.Contains([]string{"error", "fail", "failed"}, text)
 	}
 	return false
 }
+
+// suggestsError reports whether a member indicates failure unless another member states a success. Many APIs fill
+// errorMessage in every response, with a text such as "No Error".
+func suggestsError(name, value []byte) bool {
+	return strings.EqualFold(string(name), "errorMessage") && hasErrorText(value)
+}
+
+// statesSuccess reports whether a member says that the call has succeeded. If zeroIsUnset is true, an error code of
+// zero says nothing, because the sender may have left that field out.
+func statesSuccess(name, value []byte, zeroIsUnset bool) bool {
+	switch strings.ToLower(string(name)) {
+	case "success", "ok":
+		return bareText(value) == "true"
+	case "status":
+		return slices.Contains([]string{"ok", "success"}, bareText(value))
+	case "errorcode":
+		return !zeroIsUnset && bareText(value) == "0"
+	}
+	return false
+}
+
+func hasErrorText(value []byte) bool {
+	return !emptyValue(value) && !slices.Contains([]string{"null", "false", "0", "ok", "success", "none"}, bareText(value))
+}
+
+// bareText returns a JSON value in lower case and without its quotes.
+func bareText(value []byte) string { return strings.ToLower(strings.Trim(string(value), `"`)) }
 
 // emptyValue reports whether a valid JSON value is null, false, zero or has no content.
 func emptyValue(value []byte) bool {

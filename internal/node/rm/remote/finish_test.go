@@ -52,6 +52,7 @@ func TestDecodeFinishResponses(t *testing.T) {
 		{200, `{"outcome":"committed","outcome":"rolled_back"}`, "indefinite", "indefinite"},
 		{200, `{"outcome":"committed","status":"ok","code":0,"error":null,"errors":[ ],"message":{"a":1}}`, "done", "contradicts committed"},
 		{200, `{"outcome":"committed","success":true,"code":"200"}`, "done", "contradicts committed"},
+		{200, `{"outcome":"committed","errorMessage":"No Error"}`, "done", "contradicts committed"},
 		{200, `{"outcome":"committed","success":false}`, "indefinite", "indefinite"},
 
 		{200, page, "indefinite", "indefinite"},

@@ -285,8 +285,8 @@ func TestUnusableGRPCSuccessEndsWhateverItsType(t *testing.T) {
 		if do.Kind != wantDo || undo.Kind != wantUndo || do.Unusable != c.succeeded {
 			t.Errorf("%s: the do is %.200s, and the undo is %.200s", c.name, told(do), told(undo))
 		}
-		if strings.Contains(do.Reason, "any_body") {
-			t.Errorf("%s: the advice would make every failure a success: %s", c.name, do.Reason)
+		if strings.Contains(do.Reason, "any_body") && !strings.Contains(do.Reason, "hides real errors") {
+			t.Errorf("%s: the advice would make every failure a success, without a warning: %s", c.name, do.Reason)
 		}
 	}
 }
@@ -311,6 +311,32 @@ func TestGRPCErrorFieldWithItsZeroValueIsNoError(t *testing.T) {
 		}
 		if r := readMessage([]byte(success+c.other), rm.Do, action, schema, nil); r.Kind != rm.Indefinite || !strings.Contains(r.Reason, "done_bodies") {
 			t.Errorf("%s with a value: %s", c.field, told(r))
+		}
+	}
+}
+
+// A server that sets only errorMessage sends the same bytes as one that also sets errorCode to zero.
+func TestGRPCErrorMessageNeedsAStatedSuccess(t *testing.T) {
+	const fieldTwoIsSet, message = "\x10\x01", "\x1a\x04text"
+	for _, c := range []struct {
+		field, response string
+		want            rm.Kind
+	}{
+		{`"success" number: 2 type: TYPE_BOOL }`, fieldTwoIsSet + message, rm.Executed},
+		{`"success" number: 2 type: TYPE_BOOL }`, message, rm.Indefinite},
+		{`"errorCode" number: 2 type: TYPE_INT32 }`, message, rm.Indefinite},
+	} {
+		a := grpctest.Charge("grpc://payment.invalid")
+		a.RefusedBodies = nil
+		a.Descriptors = grpctest.Descriptors(`"success" number: 2 type: TYPE_BOOL }`, c.field,
+			`"state" number: 3 type_name: "State" }`, `"errorMessage" number: 3 type: TYPE_STRING }`)
+		schema, err := protoschema.Accept(&a)
+		if err != nil {
+			t.Fatal(err)
+		}
+		action := &rm.Action{Schema: func() (*protoschema.Schema, error) { return schema, nil }}
+		if r := readMessage([]byte(c.response), rm.Do, action, schema, nil); r.Kind != c.want {
+			t.Errorf("%s, %q: %s", c.field, c.response, told(r))
 		}
 	}
 }
