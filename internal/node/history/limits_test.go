@@ -1,9 +1,11 @@
 package history
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/test/support/testkit"
@@ -21,5 +23,32 @@ func TestAPageIsLimitedInBytes(t *testing.T) {
 	testkit.NoError(t, f.Flush(t.Context()))
 	if ids, pages := f.searchAll(wire.SearchQuery{}, 1000); len(ids) != records || pages != 2 {
 		t.Errorf("got %d records in %d pages, want %d in 2", len(ids), pages, records)
+	}
+}
+
+// A missing record would be a key gap, which blocks every new idempotency key.
+func TestTheLargestRecordIsArchived(t *testing.T) {
+	f := open(t, func(c *Config) { c.MaxBytes = DefaultMaxBytes })
+	name, text := strings.Repeat("n", txn.MaxNameBytes), strings.Repeat("€", txn.MaxMessageBytes)
+	r := sample(0, 1)
+	r.Transaction.Owner, r.Transaction.IdempotencyKey, r.HoldsKey = "shop", "reindex", true
+	r.Transaction.Branches = slices.Repeat([]wire.Branch{{
+		Service: name, Action: name, State: "committed", Vote: "yes", When: "after_commit", Hazard: "unknown", Operations: txn.MaxOps,
+		Order: text, LastError: text, Resolution: text, Settlement: &wire.Settlement{Outcome: "committed", Reason: text, At: r.Transaction.Ended},
+	}}, txn.MaxBranches)
+	r.Transaction.Branches[0].Order = "short"
+	f.Add(0, 1, r.ArchivedMs, source{r})
+	f.addKeyed(2, 3)
+	f.restart(func() {})
+	f.wantOpen("after the large record")
+
+	holder := f.findKey("shop", "reindex").Holder
+	if holder == nil || len(holder.Transaction.Branches) != txn.MaxBranches {
+		t.Fatal("the record is missing, or lacks branches")
+	}
+	first, last := holder.Transaction.Branches[0], holder.Transaction.Branches[txn.MaxBranches-1]
+	start, marked := strings.CutSuffix(last.Order, "…")
+	if first.Order != "short" || last.Service != name || !marked || start == "" || strings.Trim(start, "€") != "" {
+		t.Errorf("only long texts may be cut, visibly and between characters: got %q, %q, %q", first.Order, last.Service, last.Order)
 	}
 }
