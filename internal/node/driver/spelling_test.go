@@ -24,7 +24,11 @@ func TestRetryWithDifferentJSONEscapesIsRecognized(t *testing.T) {
 	for _, c := range []struct{ first, again string }{
 		{`"a<b"`, `"a\u003cb"`},
 		{`"a\u003cb"`, `"a<b"`},
-		{`"é\n/\u0001"`, `"\u00e9\u000a\/\u0001"`}, // older CLIs wrote the first form for the second
+		{`"é\n/\u0001"`, `"\u00e9\u000a\/\u0001"`},   // older CLIs wrote the first form for the second
+		{`"Q&A\u2028\u2029"`, "\"Q&A\u2028\u2029\""}, // Go 1.26 wrote the first form, and Go 1.27 the second
+		{`"caf\ufffd&\u2028"`, "\"caf\ufffd&\u2028\""},
+		{`"caf\ufffd\u0026"`, "\"caf\ufffd&\""},
+		{"\"\ufffd&\\u2028\"", "\"\ufffd&\u2028\""},
 		{`{"a<":["\\u003c","\u2028&"]}`, `{"a\u003c":["\\u003c","\u2028\u0026"]}`},
 	} {
 		id := driver.NewID().String()
