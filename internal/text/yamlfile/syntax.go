@@ -53,7 +53,7 @@ func syntaxError(text []byte) error {
 }
 
 func isEscapeError(cause string) bool {
-	return strings.Contains(cause, "escape") || strings.Contains(cause, "hexdecimal")
+	return strings.Contains(cause, "escape") || strings.Contains(cause, "hexadecimal")
 }
 
 // explain rewrites the library's description of an error in the last of lines.

@@ -65,3 +65,11 @@ func TestErrorsNameLineAndCause(t *testing.T) {
 		}
 	}
 }
+
+func TestEveryInvalidEscapeBlamesTheBackslash(t *testing.T) {
+	for _, escape := range []string{`\d`, `\users`, `\Users`, `\xyz`, `\ud800`} {
+		if _, err := Parse([]byte(`path: "C:` + escape + `"`)); err == nil || !strings.Contains(err.Error(), "a backslash in double quotes") {
+			t.Errorf("%s: %v", escape, err)
+		}
+	}
+}
