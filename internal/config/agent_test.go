@@ -62,3 +62,21 @@ func TestKindSetsTheDefaultOfMaxInFlight(t *testing.T) {
 		}
 	}
 }
+
+// Within braces, YAML ends an unquoted value at a comma, and reads the rest as the name of a setting.
+func TestCommaInAnUnquotedPasswordIsNotPrinted(t *testing.T) {
+	kinds := Databases{{Name: "store", Settings: func() agent.Opener { return &stubSettings{} }}}
+	for _, text := range []string{
+		"agents:\n- store: {service: a, dsn: store://app:x7,secret@db:5432/shop}",
+		"agents:\n- store: {dsn: host=db password=x7,secret,secret, service: a}",
+		"{data: d, proxy: http://app:x7,secret@proxy:3128}",
+	} {
+		_, section, err := settings([]byte(text))
+		if section != nil {
+			_, err = kinds.agents(section)
+		}
+		if err == nil || strings.Contains(err.Error(), "secret") || !strings.Contains(err.Error(), "quotes") {
+			t.Errorf("%s: %v", text, err)
+		}
+	}
+}

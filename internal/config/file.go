@@ -124,7 +124,7 @@ func settings(text []byte) (map[string]setting, *yaml.Node, error) {
 			section = node
 			continue
 		}
-		text, err := scalar(name.Value, node)
+		text, err := scalar(top, name.Value, node)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -143,8 +143,12 @@ func folded(lines []string, node *yaml.Node) bool {
 		node.Line <= len(lines) && !strings.Contains(lines[node.Line-1], node.Value)
 }
 
-func scalar(name string, node *yaml.Node) (string, error) {
+// scalar returns the value of a setting in a mapping, and joins a list with commas.
+func scalar(mapping *yaml.Node, name string, node *yaml.Node) (string, error) {
 	switch {
+	case mapping.Style&yaml.FlowStyle != 0 && node.Tag == "!!null" && node.Value == "":
+		// Within braces, a comma ends an unquoted value. So the name may be the rest of a password.
+		return "", fmt.Errorf("line %d: a setting has no value: if a value contains a comma, put that value in quotes", node.Line)
 	case node.Kind == yaml.ScalarNode && node.Tag == "!!null":
 		return "", fmt.Errorf("line %d: %q has no value", node.Line, name)
 	case node.Kind == yaml.ScalarNode:
