@@ -9,6 +9,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	sdksql "github.com/assent-tx/assent/sdk/sql"
 )
 
@@ -83,5 +84,25 @@ func TestSchemaDoesNotHideMovedTables(t *testing.T) {
 				t.Errorf("%s, flags %q: %v", c.name, flags, err)
 			}
 		}
+	}
+}
+
+// The application's search path may be part of its connection string, where the script cannot see it.
+func TestSchemaAddsASecondSetOfTablesOnlyOnAChosenPath(t *testing.T) {
+	server := pgtest.Start(t)
+	run := func(statements ...string) error { return server.SQL(t.Context(), "postgres", statements...) }
+	_, script, _ := assent(t, "", "schema", "postgres")
+	for setting, refused := range map[string]bool{
+		"SELECT 'the default path'":                        true,
+		"ALTER DATABASE postgres SET search_path = public": true,
+		"ALTER ROLE CURRENT_USER SET search_path = public": false,
+	} {
+		testkit.NoError(t, run("ALTER DATABASE postgres RESET ALL", "ALTER ROLE CURRENT_USER RESET ALL",
+			"DROP SCHEMA IF EXISTS public, moved CASCADE", "CREATE SCHEMA public", "CREATE SCHEMA moved",
+			"SET search_path = moved", script, setting))
+		if err := run(script); refused != (err != nil) || refused && !strings.Contains(err.Error(), "TABLES_ELSEWHERE") {
+			t.Errorf("%s: got %v, want a refusal: %v", setting, err, refused)
+		}
+		testkit.NoError(t, run("SET search_path = public, moved", script))
 	}
 }
