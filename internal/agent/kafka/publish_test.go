@@ -11,6 +11,7 @@ import (
 	"net/http/httptest"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -259,6 +260,25 @@ func TestValidationRefusesUnpublishableMessages(t *testing.T) {
 	testkit.NoError(f, a.do(f.ctx(), c))
 	f.audit(small, c)
 	f.audit(f.topic)
+}
+
+// Kafka rejects a batch that is larger than a segment, even if max.message.bytes allows it.
+func TestSegmentSizeLimitsRecordsAndBatches(t *testing.T) {
+	t.Parallel()
+	const segmentBytes = 1 << 20 // the smallest that Kafka accepts
+	f := newFixture(t)
+	a := f.open()
+	topic := f.createTopic("segmented", 1, map[string]string{"max.message.bytes": "8000000", "segment.bytes": strconv.Itoa(segmentBytes)})
+	sized := func(n int) string {
+		return fmt.Sprintf(`{"topic":%q,"key":"k","value":"%s"}`, topic, strings.Repeat("x", n))
+	}
+	tooLarge := newCall(newID(time.Now(), 0), sized(segmentBytes))
+	tooLarge.Phase = participant.PhaseValidate
+	wantError(t, a.Validate(f.ctx(), tooLarge), "segment.bytes")
+
+	c := newCall(newID(time.Now(), 0), slices.Repeat([]string{sized(segmentBytes / 2)}, 4)...)
+	testkit.NoError(f, a.do(f.ctx(), c))
+	f.audit(topic, c)
 }
 
 func TestConcurrentCallsShareTransactions(t *testing.T) {

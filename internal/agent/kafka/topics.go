@@ -58,7 +58,14 @@ func (t *topic) number(setting string, fallback int) int {
 	return fallback
 }
 
-func (t *topic) maxMessageBytes() int { return t.number("max.message.bytes", defaultMaxMessageBytes) }
+// maxBatchBytes returns the size of the largest batch that the topic accepts, and the setting that limits it.
+func (t *topic) maxBatchBytes() (limit int, setting string) {
+	limit = t.number("max.message.bytes", defaultMaxMessageBytes)
+	if segment := t.number("segment.bytes", limit); segment < limit {
+		return segment, "segment.bytes"
+	}
+	return limit, "max.message.bytes"
+}
 
 // minInSync is capped by the replication factor, as it is in the broker.
 func (t *topic) minInSync() int { return min(t.number("min.insync.replicas", 1), t.replicas) }
@@ -179,11 +186,13 @@ func (ts *topics) routeWith(ctx context.Context, op *operation, get func(context
 				"messages[%d]: the agent may not write to topic %q: check the name, or grant its Kafka user the permission Write", i, r.Topic)
 		case err != nil:
 			return nil, fmt.Errorf("look up topic %q: %w", r.Topic, err)
+		}
+		switch maxBytes, limitedBy := t.maxBatchBytes(); {
 		case t.internal || r.Topic == ts.marker:
 			return nil, publish.Refuse(publish.InvalidPayload, "messages[%d]: topic %q is internal", i, r.Topic)
-		case recordSize(r) > t.maxMessageBytes():
-			return nil, publish.Refuse(publish.TooLarge, "messages[%d] needs up to %d bytes, but max.message.bytes of topic %q is %d",
-				i, recordSize(r), r.Topic, t.maxMessageBytes())
+		case recordSize(r) > maxBytes:
+			return nil, publish.Refuse(publish.TooLarge, "messages[%d] needs up to %d bytes, but %s of topic %q is %d",
+				i, recordSize(r), limitedBy, r.Topic, maxBytes)
 		case r.Key == nil && t.compacted():
 			return nil, publish.Refuse(publish.InvalidPayload, "messages[%d] needs a key, because topic %q is compacted", i, r.Topic)
 		case m.JSON && string(m.Value) == "null" && t.compacted() && !ts.allowJSONNull:
@@ -234,7 +243,7 @@ func (ts *topics) invalidate(name string) {
 func (ts *topics) batchLimit(name string) int32 {
 	limit := defaultMaxMessageBytes
 	if t, ok := ts.cache.Peek(name); ok {
-		limit = t.maxMessageBytes()
+		limit, _ = t.maxBatchBytes()
 	}
 	return int32(min(max(limit, 512), 1<<30)) // the range that the client accepts
 }
@@ -323,7 +332,7 @@ func (ts *topics) settings(ctx context.Context, name string) (settings map[strin
 	settings = make(map[string]string)
 	for _, c := range resource.Configs {
 		switch c.Key {
-		case "cleanup.policy", "max.message.bytes", "min.insync.replicas", "unclean.leader.election.enable",
+		case "cleanup.policy", "max.message.bytes", "segment.bytes", "min.insync.replicas", "unclean.leader.election.enable",
 			"message.timestamp.type", "message.timestamp.before.max.ms", "message.timestamp.after.max.ms":
 			settings[c.Key] = c.MaybeValue()
 		}
