@@ -15,36 +15,66 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
+  # Together, these jobs and the next one do what .ci/run does.
   test:
+    if: github.event_name != 'schedule'
+    strategy:
+      fail-fast: false
+      matrix:
+        targets: [test, lint-go lint-shell lint-console lint-site docs, test-sdks, test-real-time, test-simulated]
     runs-on: ubuntu-24.04
     # The runner's own image has MySQL, which conflicts with MariaDB, and its Chromium is a snap.
-    container:
+    container: &container
       image: golang:1.27-bookworm
       options: --init --shm-size 1g
-    timeout-minutes: 120
+    timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v5
+      - &checkout
+        uses: actions/checkout@v5
         with:
           fetch-depth: 0 # the compatibility tests build earlier releases
           persist-credentials: false
-      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - uses: actions/setup-node@v6
+      - uses: ./.github/actions/setup
         with:
-          node-version: "26"
-      - uses: actions/setup-java@v5
+          cache: ${{ matrix.targets }}
+      - run: make ${{ matrix.targets }}
+      - if: startsWith(matrix.targets, 'test-')
+        uses: actions/upload-artifact@v5
         with:
-          distribution: temurin
-          java-version: "25"
-      - uses: stCarolas/setup-maven@v5
+          name: ${{ matrix.targets }}
+          path: bin/timings
+          if-no-files-found: error
+          overwrite: true
+
+  # No job above can tell that a test belongs to none of them.
+  every-test-ran:
+    needs: test
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - *checkout
+      - &setup-go
+        uses: actions/setup-go@v6
         with:
-          maven-version: "3.10.3"
-      # The builds of setup-python need a newer C library than this image has.
-      - uses: astral-sh/setup-uv@v7
-      - run: uv python install 3.15 --default && uv python dir --bin >>"$GITHUB_PATH"
-      - if: github.event_name != 'schedule'
-        run: .ci/run
-      - if: github.event_name == 'schedule'
-        run: scripts/install-test-deps.sh && make test-matrix
+          go-version: "1.27"
+          check-latest: true
+      - uses: actions/download-artifact@v6
+        with:
+          path: bin/timings
+          merge-multiple: true
+      - run: make check-integration-tier
+
+  weekly:
+    if: github.event_name == 'schedule'
+    runs-on: ubuntu-24.04
+    container: *container
+    timeout-minutes: 120
+    steps:
+      - *checkout
+      - uses: ./.github/actions/setup
+        with:
+          cache: test-matrix
+      - run: make test-matrix
 
   check:
     strategy:
@@ -54,12 +84,6 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 45
     steps:
-      - uses: actions/checkout@v5
-        with:
-          fetch-depth: 0
-          persist-credentials: false
-      - uses: actions/setup-go@v6
-        with:
-          go-version: "1.27"
-          check-latest: true
+      - *checkout
+      - *setup-go
       - run: make ${{ matrix.target }}
