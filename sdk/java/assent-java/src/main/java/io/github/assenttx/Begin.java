@@ -3,15 +3,10 @@ package io.github.assenttx;
 import java.sql.SQLException;
 import java.time.Duration;
 import java.util.List;
-import java.util.Map;
-import java.util.TreeMap;
 import org.jspecify.annotations.Nullable;
 
 /** Begins the tries of one interactive transaction. With {@link TxOptions#lockAtBegin}, each begin also enlists the own branch. */
 final class Begin {
-  private static final String UPGRADE =
-      "upgrade every node of the cluster: this one does not support branches that are named at the begin";
-
   private final Session session;
   private final Ids ids;
   private final TxOptions options;
@@ -86,19 +81,9 @@ final class Begin {
         throw new AssentException("cannot begin a transaction: " + e.getMessage(), null);
       } catch (RejectedException e) {
         if (!ids.learn(e) || corrections == Assent.MAX_CLOCK_CORRECTIONS) {
-          throw explain(e);
+          throw e;
         }
       }
     }
-  }
-
-  /** A node of 0.14.0 rejects the named branch as an unknown field. */
-  private static RejectedException explain(RejectedException rejection) {
-    if (!rejection.reason().equals("UNKNOWN_FIELD") || !"operations".equals(rejection.metadata().get("field"))) {
-      return rejection;
-    }
-    Map<String, String> metadata = new TreeMap<>(rejection.metadata());
-    metadata.put("hint", UPGRADE);
-    return new RejectedException(rejection.reason(), "the node has rejected the branch that lockAtBegin names", metadata);
   }
 }

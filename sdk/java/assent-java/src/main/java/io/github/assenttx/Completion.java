@@ -7,7 +7,7 @@ import java.time.format.DateTimeParseException;
 
 /**
  * Gives participants a second to apply a commit, so that the caller can read its writes. A node spends that second itself before it
- * responds, but a leader of 0.14.0 responds at the decision. So the client waits only for what is left of the second.
+ * responds, unless it loses the leadership meanwhile. So the client waits only for what is left of the second.
  */
 final class Completion {
   private static final Duration WAIT = Duration.ofSeconds(1);

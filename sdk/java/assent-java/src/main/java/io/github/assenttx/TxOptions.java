@@ -41,7 +41,7 @@ public final class TxOptions {
 
   /**
    * Acquires the own branch's locks in the request that begins the transaction, which saves a request and a write to the log. The call then
-   * takes its connection before that request. All nodes must be newer than 0.14.0. A join cannot use this option.
+   * takes its connection before that request. A join cannot use this option.
    */
   public TxOptions lockAtBegin() {
     return with(o -> o.lockAtBegin = true);

@@ -125,8 +125,8 @@ class NamedBranchTest {
       assertEquals(List.of("transactions:begin", "rollback"), node.requests);
 
       node.script("transactions:begin", new Reply(400,
-          "\"details\":[{\"domain\":\"assent\",\"reason\":\"UNKNOWN_FIELD\",\"metadata\":{\"field\":\"operations\"}}]"));
-      failure(RejectedException.class, "upgrade every node", () -> client.run(NAMED, tx -> fail()));
+          "\"details\":[{\"domain\":\"assent\",\"reason\":\"UNKNOWN_SERVICE\"}]"));
+      assertEquals("UNKNOWN_SERVICE", assertThrows(RejectedException.class, () -> client.run(NAMED, tx -> fail())).reason());
       assertEquals(0, connections());
     }
   }

@@ -17,7 +17,6 @@ import java.util.regex.MatchResult;
 import java.util.regex.Pattern;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
-import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.boot.LazyInitializationBeanFactoryPostProcessor;
 import org.springframework.boot.context.properties.source.ConfigurationPropertySources;
@@ -67,18 +66,6 @@ class PropertiesTest {
   @ValueSource(strings = {"assent.fail-fats", "assent.participant.keyfiles", "assent.client.deadline"})
   void unknownPropertyIsRejected(String name) {
     assertEquals("The elements [" + name + "] were left unbound.", refusal(file(Map.of(name, "true"))));
-  }
-
-  @ParameterizedTest
-  @CsvSource({"compatibility, ASSENT_COMPATIBILITY", "ignore-savepoints, ASSENT_IGNORE_SAVEPOINTS",
-      "ignore-savepoints, ASSENT_IGNORESAVEPOINTS", "allow-lost-hooks, ASSENT_ALLOW_LOST_HOOKS",
-      "wrap-prepare-errors, ASSENT_WRAP_PREPARE_ERRORS"})
-  void removedPropertyIsRejectedInEverySource(String name, String variable) {
-    Map<String, Object> property = Map.of("assent." + name, "true");
-    for (PropertySource<?> source : List.of(file(property), systemProperties(property), variables(Map.of(variable, "true")))) {
-      String message = refusal(source);
-      assertTrue(message.startsWith("assent." + name + " has been removed") && message.contains(source.getName()), message);
-    }
   }
 
   @Test
