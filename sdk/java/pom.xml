@@ -20,8 +20,16 @@
 
   <properties>
     <revision>0.0.0-dev</revision>
-    <!-- The jars are compiled against the oldest supported version. -->
-    <spring-boot.version>3.5.16</spring-boot.version>
+    <boot3.version>3.5.16</boot3.version>
+    <boot4.version>4.2.1</boot4.version>
+    <spring-boot.version>${boot4.version}</spring-boot.version>
+    <spring-cloud.version>2026.0.1</spring-cloud.version>
+    <openfeign.version>5.1.0</openfeign.version>
+    <feign.version>13.17</feign.version>
+    <hikari.version>7.1.0</hikari.version>
+    <jackson3.version>3.3.1</jackson3.version>
+    <mybatis.version>3.6.0</mybatis.version>
+    <mybatis-spring.version>4.1.0</mybatis-spring.version>
     <maven.compiler.release>25</maven.compiler.release>
     <maven.compiler.parameters>true</maven.compiler.parameters>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
@@ -86,6 +94,25 @@
   </build>
 
   <profiles>
+    <profile>
+      <!-- With -Dboot3, the build uses the oldest libraries that the jars support. test.sh checks that this produces the same classes. -->
+      <id>boot3</id>
+      <activation>
+        <property>
+          <name>boot3</name>
+        </property>
+      </activation>
+      <properties>
+        <spring-boot.version>${boot3.version}</spring-boot.version>
+        <spring-cloud.version>2025.0.3</spring-cloud.version>
+        <openfeign.version>4.3.0</openfeign.version>
+        <feign.version>13.5</feign.version>
+        <hikari.version>6.3.3</hikari.version>
+        <jackson3.version>3.0.4</jackson3.version>
+        <mybatis.version>3.5.19</mybatis.version>
+        <mybatis-spring.version>3.0.6</mybatis-spring.version>
+      </properties>
+    </profile>
     <profile>
       <id>lint</id>
       <build>

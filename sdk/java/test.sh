@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Usage: test.sh [--boot4 | --mysql], with the variables below set.
-# Lints, builds and tests the SDK. With --boot4, the same jars run under Spring Boot 4 instead of 3.
+# Usage: test.sh [--boot3 | --mysql], with the variables below set.
+# Lints, builds and tests the SDK. With --boot3, the tests run on Spring Boot 3.5 and the oldest supported libraries.
 # With ASSENT_TEST_MATRIX=whole, plain JDBC and Spring each get both conformance suites in full, and the
 # differential tables cover Envers and Spring Data Redis, which needs redis-server.
 # With --mysql, only own branches are tested, and ASSENT_TEST_DSN is the mysql:// URL of an empty database.
@@ -8,10 +8,10 @@ set -euo pipefail
 : "${ASSENT_BIN:?the assent binary}" "${ASSENT_TEST_DSN:?a postgres:// URL of a superuser}"
 . "$(dirname "$0")/common.sh"
 case ${1:-} in
-  "") boot=3.5.16 profiles=lint ;;
-  --boot4) boot=4.2.1 profiles=lint,boot4 ;;
+  "") variant=-Plint ;;
+  --boot3) variant=-Dboot3 ;;
   --mysql) ;;
-  *) echo "usage: test.sh [--boot4 | --mysql]" >&2; exit 2 ;;
+  *) echo "usage: test.sh [--boot3 | --mysql]" >&2; exit 2 ;;
 esac
 
 tmp=$(mktemp -d)
@@ -21,18 +21,41 @@ conform() { # SUITE PROGRAM
   "$ASSENT_BIN" conformance "$1" --dsn "$ASSENT_TEST_DSN" --timeout 60s -- java "${quick[@]}" -cp "$(classpath)" "$programs.$2" "$1"
 }
 
-# Installs the jars as a user would, and runs the guide's example in a project outside the checkout.
-example() {
-  cp -r example "$tmp/shop"
-  cd "$tmp/shop"
+# Installs the jars as a user would.
+install_jars() {
   rm -rf "$sdk/.m2/io/github/assent-tx"
   for jar in "$sdk"/assent-*/target/assent-*-0.0.0-dev.jar; do
     (cd "$tmp" && maven org.apache.maven.plugins:maven-install-plugin:3.2.0:install-file -Dfile="$jar")
   done
-  sed "s/3\.5\.16/$boot/" "$sdk/example/pom.xml" >pom.xml
+}
+
+# Runs the guide's example in a project outside the checkout, and checks the bytes of payloads with that project's libraries.
+example() { # MAJOR_VERSION_OF_SPRING_BOOT
+  local version
+  version=$(sed -n "s|.*<boot$1.version>\(.*\)</.*|\1|p" pom.xml)
+  cp -r example "$tmp/shop$1"
+  cd "$tmp/shop$1"
+  sed "/<parent>/,/<\/parent>/s|<version>.*<|<version>$version<|" "$sdk/example/pom.xml" >pom.xml
+  if [ "$1" = 3 ]; then
+    sed -i.orig s/starter-webmvc/starter-web/ pom.xml
+  else
+    diff pom.xml "$sdk/example/pom.xml"
+  fi
   maven compile dependency:build-classpath -Dmdep.outputFile=classpath
   java "${quick[@]}" -cp "$(classpath)" $programs.Servers java "${quick[@]}" -cp "target/classes:$(cat classpath)" shop.Shop | tee output
   grep -E '^orders?[ :]' output | diff - <(grep -E '^orders?[ :]' "$sdk/../../docs/guides/java.md")
+  java "${quick[@]}" -cp "$sdk/integration/target/test-classes:$(cat classpath)" io.github.assenttx.PayloadCorpus "$1" >payloads
+  diff "$sdk/integration/src/test/resources/payloads-boot$1.txt" payloads
+}
+
+# If the oldest libraries yield the same classes, the jars use nothing that those libraries lack. The example reaches too little to show that.
+same_classes_on_boot3() {
+  copy_sources "$tmp/boot3"
+  cd "$tmp/boot3/sdk/java"
+  maven compile --projects assent-spring-boot-starter --also-make -Dboot3
+  for module in assent-*; do
+    diff -r "$module/target/classes/io" "$sdk/$module/target/classes/io"
+  done
 }
 
 # Runs a command, and shows its output only if it fails.
@@ -72,10 +95,12 @@ fi
 : "${ASSENT_TEST_UNPREPARED_DSN:?the URL of a disposable server with max_prepared_transactions = 0}"
 : "${ASSENT_TEST_MARIADB_DSN:?the mysql:// URL of a MariaDB database}"
 rm -rf ./*/target # so that the type checker sees every file
-check maven package -P$profiles -Dtested-boot.version=$boot
+check maven package $variant
 [ ! -e "$tmp/failed" ]
 
-{ check example; check ../check-api.sh java ./api.sh; } &
+if [ $# -eq 0 ]; then
+  { check install_jars; check example 4; check example 3; check same_classes_on_boot3; check ../check-api.sh java ./api.sh; } &
+fi
 check conform participant SpringProgram &
 check conform client JdbcProgram
 if [ "${ASSENT_TEST_MATRIX:-}" = whole ]; then
@@ -86,6 +111,6 @@ else
 fi
 wait
 if [ "${ASSENT_TEST_MATRIX:-}" = whole ]; then # last, because it changes the class path
-  check maven package -P$profiles,add-ons -Dtested-boot.version=$boot -Dtest=AddOnsTest -Dsurefire.failIfNoSpecifiedTests=false
+  check maven package $variant -Padd-ons -Dtest=AddOnsTest -Dsurefire.failIfNoSpecifiedTests=false
 fi
 [ ! -e "$tmp/failed" ]

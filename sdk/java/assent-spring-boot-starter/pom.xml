@@ -28,8 +28,13 @@
       <version>${project.version}</version>
     </dependency>
     <dependency>
+      <!--
+        This only lists other libraries, whose versions come from spring-boot-dependencies. Its own version is published, and must be the
+        oldest: a build tool that picks the highest version would otherwise upgrade the application's Spring Boot.
+      -->
       <groupId>org.springframework.boot</groupId>
       <artifactId>spring-boot-starter-jdbc</artifactId>
+      <version>${boot3.version}</version>
     </dependency>
     <dependency>
       <groupId>com.fasterxml.jackson.core</groupId>
@@ -39,7 +44,7 @@
     <dependency>
       <groupId>tools.jackson.core</groupId>
       <artifactId>jackson-databind</artifactId>
-      <version>3.3.1</version>
+      <version>${jackson3.version}</version>
       <optional>true</optional>
     </dependency>
     <dependency>
@@ -75,7 +80,7 @@
     <dependency>
       <groupId>org.mybatis</groupId>
       <artifactId>mybatis</artifactId>
-      <version>3.5.19</version>
+      <version>${mybatis.version}</version>
       <optional>true</optional>
     </dependency>
     <dependency>
@@ -86,13 +91,13 @@
     <dependency>
       <groupId>io.github.openfeign</groupId>
       <artifactId>feign-core</artifactId>
-      <version>13.5</version>
+      <version>${feign.version}</version>
       <optional>true</optional>
     </dependency>
     <dependency>
       <groupId>org.springframework.cloud</groupId>
       <artifactId>spring-cloud-openfeign-core</artifactId>
-      <version>4.3.0</version>
+      <version>${openfeign.version}</version>
       <optional>true</optional>
       <exclusions>
         <exclusion>
@@ -103,13 +108,15 @@
     </dependency>
     <dependency>
       <groupId>org.springframework.boot</groupId>
-      <artifactId>spring-boot-actuator</artifactId>
+      <artifactId>spring-boot-health</artifactId>
+      <version>${boot4.version}</version>
       <optional>true</optional>
     </dependency>
     <dependency>
+      <!-- Spring Boot 3 has its health indicators here. -->
       <groupId>org.springframework.boot</groupId>
-      <artifactId>spring-boot-health</artifactId>
-      <version>4.2.1</version>
+      <artifactId>spring-boot-actuator</artifactId>
+      <version>${boot3.version}</version>
       <optional>true</optional>
       <exclusions>
         <exclusion>

@@ -10,8 +10,6 @@
   <description>Tests, conformance programs, the relay and the benchmark. Not released.</description>
 
   <properties>
-    <tested-boot.version>${spring-boot.version}</tested-boot.version>
-    <tested-cloud.version>2025.0.3</tested-cloud.version>
     <excluded-tests>**/AddOnsTest.java</excluded-tests>
   </properties>
 
@@ -20,14 +18,14 @@
       <dependency>
         <groupId>org.springframework.boot</groupId>
         <artifactId>spring-boot-dependencies</artifactId>
-        <version>${tested-boot.version}</version>
+        <version>${spring-boot.version}</version>
         <type>pom</type>
         <scope>import</scope>
       </dependency>
       <dependency>
         <groupId>org.springframework.cloud</groupId>
         <artifactId>spring-cloud-dependencies</artifactId>
-        <version>${tested-cloud.version}</version>
+        <version>${spring-cloud.version}</version>
         <type>pom</type>
         <scope>import</scope>
       </dependency>
@@ -49,6 +47,7 @@
       <artifactId>spring-boot-starter-data-jpa</artifactId>
     </dependency>
     <dependency>
+      <!-- For the tests' own JSON, because both versions of Spring Boot support it. Under Spring Boot 4, payloads use Jackson 3. -->
       <groupId>com.fasterxml.jackson.core</groupId>
       <artifactId>jackson-databind</artifactId>
     </dependency>
@@ -75,12 +74,12 @@
     <dependency>
       <groupId>org.mybatis</groupId>
       <artifactId>mybatis</artifactId>
-      <version>3.6.0</version>
+      <version>${mybatis.version}</version>
     </dependency>
     <dependency>
       <groupId>org.mybatis</groupId>
       <artifactId>mybatis-spring</artifactId>
-      <version>3.0.6</version>
+      <version>${mybatis-spring.version}</version>
     </dependency>
     <dependency>
       <groupId>com.mysql</groupId>
@@ -168,16 +167,34 @@
 
   <profiles>
     <profile>
-      <!-- Spring Boot 4 has its support for Flyway in a separate module. -->
       <id>boot4</id>
-      <properties>
-        <tested-cloud.version>2026.0.1</tested-cloud.version>
-      </properties>
+      <activation>
+        <property>
+          <name>!boot3</name>
+        </property>
+      </activation>
       <dependencies>
         <dependency>
+          <!-- Spring Boot 4 has its support for Flyway in a separate module. -->
           <groupId>org.springframework.boot</groupId>
           <artifactId>spring-boot-flyway</artifactId>
           <scope>test</scope>
+        </dependency>
+        <!-- The tests use the latest Jackson. The example uses the older one that Spring Boot selects. -->
+        <dependency>
+          <groupId>tools.jackson.core</groupId>
+          <artifactId>jackson-core</artifactId>
+          <version>${jackson3.version}</version>
+        </dependency>
+        <dependency>
+          <groupId>tools.jackson.core</groupId>
+          <artifactId>jackson-databind</artifactId>
+          <version>${jackson3.version}</version>
+        </dependency>
+        <dependency>
+          <groupId>com.fasterxml.jackson.core</groupId>
+          <artifactId>jackson-annotations</artifactId>
+          <version>2.23</version>
         </dependency>
       </dependencies>
     </profile>

@@ -41,6 +41,9 @@ func TestSDK(t *testing.T) {
 		t.Run(language, func(t *testing.T) {
 			t.Parallel() // much of the time goes to downloads and to the timeouts of conformance cases
 			runScript(t, language, "test.sh", testEnv(t))
+			if language == "java" && os.Getenv(testkit.MatrixVariable) == "whole" {
+				runScript(t, language, "test.sh", testEnv(t), "--boot3")
+			}
 		})
 	}
 }

@@ -2,13 +2,6 @@ package io.github.assenttx;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
-import com.fasterxml.jackson.core.JsonFactory;
-import com.fasterxml.jackson.core.JsonParser;
-import com.fasterxml.jackson.core.JsonToken;
-import com.fasterxml.jackson.core.StreamReadConstraints;
-import com.fasterxml.jackson.core.io.JsonStringEncoder;
-import java.io.IOException;
-import java.io.UncheckedIOException;
 import java.nio.ByteBuffer;
 import java.nio.charset.CharacterCodingException;
 import java.time.Duration;
@@ -20,13 +13,20 @@ import java.util.List;
 import java.util.Map;
 import java.util.TreeMap;
 import org.jspecify.annotations.Nullable;
+import tools.jackson.core.JacksonException;
+import tools.jackson.core.JsonParser;
+import tools.jackson.core.JsonToken;
+import tools.jackson.core.ObjectReadContext;
+import tools.jackson.core.StreamReadConstraints;
+import tools.jackson.core.io.JsonStringEncoder;
+import tools.jackson.core.json.JsonFactory;
 
 /** The exact text of one JSON value. As a payload or a result, it bypasses the {@link Codec}. */
 public final class Json {
   static final Json NULL = new Json("null");
 
   private static final JsonFactory FACTORY = JsonFactory.builder()
-      .disable(JsonFactory.Feature.CANONICALIZE_FIELD_NAMES)
+      .disable(JsonFactory.Feature.CANONICALIZE_PROPERTY_NAMES)
       .streamReadConstraints(StreamReadConstraints.builder()
           .maxNumberLength(Integer.MAX_VALUE).maxStringLength(Integer.MAX_VALUE).maxNestingDepth(20_000).build())
       .build();
@@ -44,14 +44,14 @@ public final class Json {
    * @throws IllegalArgumentException unless the text is exactly one JSON value
    */
   public static Json parse(String text) {
-    try (JsonParser parser = FACTORY.createParser(text.toCharArray())) {
+    try (JsonParser parser = FACTORY.createParser(ObjectReadContext.empty(), text.toCharArray())) {
       if (parser.nextToken() != null) {
         Json value = cut(parser, text);
         if (parser.nextToken() == null) {
           return value;
         }
       }
-    } catch (IOException e) {
+    } catch (JacksonException e) {
       throw new IllegalArgumentException("not valid JSON", e);
     }
     throw new IllegalArgumentException("not exactly one JSON value");
@@ -66,10 +66,10 @@ public final class Json {
   }
 
   /** Returns the text of the value at which the parser stands, and moves past it. */
-  private static Json cut(JsonParser parser, String source) throws IOException {
+  private static Json cut(JsonParser parser, String source) {
     JsonToken token = parser.currentToken();
     if (!token.isStructStart() && token != JsonToken.VALUE_STRING) {
-      return new Json(parser.getText());
+      return new Json(parser.getString());
     }
     int start = (int) parser.currentTokenLocation().getCharOffset();
     parser.skipChildren().finishToken();
@@ -154,13 +154,11 @@ public final class Json {
     if (found == null) {
       found = new LinkedHashMap<>();
       try (JsonParser parser = open()) {
-        while (isObject() && parser.nextToken() == JsonToken.FIELD_NAME) {
+        while (isObject() && parser.nextToken() == JsonToken.PROPERTY_NAME) {
           String name = parser.currentName();
           parser.nextToken();
           found.put(name, cut(parser, text));
         }
-      } catch (IOException e) {
-        throw new UncheckedIOException(e);
       }
       members = found;
     }
@@ -178,8 +176,6 @@ public final class Json {
       while (isArray() && parser.nextToken() != JsonToken.END_ARRAY) {
         elements.add(cut(parser, text));
       }
-    } catch (IOException e) {
-      throw new UncheckedIOException(e);
     }
     return elements;
   }
@@ -187,9 +183,7 @@ public final class Json {
   /** Returns the content of a string, or the text of a number. For any other value, it is empty. */
   String string() {
     try (JsonParser parser = open()) {
-      return parser.currentToken() == JsonToken.VALUE_STRING || parser.currentToken().isNumeric() ? parser.getText() : "";
-    } catch (IOException e) {
-      throw new UncheckedIOException(e);
+      return parser.currentToken() == JsonToken.VALUE_STRING || parser.currentToken().isNumeric() ? parser.getString() : "";
     }
   }
 
@@ -199,8 +193,8 @@ public final class Json {
     return Collections.unmodifiableMap(strings);
   }
 
-  private JsonParser open() throws IOException {
-    JsonParser parser = FACTORY.createParser(text.toCharArray());
+  private JsonParser open() {
+    JsonParser parser = FACTORY.createParser(ObjectReadContext.empty(), text.toCharArray());
     parser.nextToken();
     return parser;
   }

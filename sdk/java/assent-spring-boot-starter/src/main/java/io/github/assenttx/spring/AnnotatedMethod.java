@@ -97,7 +97,8 @@ record AnnotatedMethod(String bean, Method method, Annotation annotation, boolea
       require(local.getPropagationBehavior() != TransactionDefinition.PROPAGATION_REQUIRES_NEW
           && local.getPropagationBehavior() != TransactionDefinition.PROPAGATION_NOT_SUPPORTED,
           "must not have the propagation REQUIRES_NEW or NOT_SUPPORTED, because its work would be outside the transaction");
-      String manager = beans.resolveEmbeddedValue(local.getQualifier());
+      String qualifier = local.getQualifier();
+      String manager = qualifier == null ? null : beans.resolveEmbeddedValue(qualifier);
       require(manager == null || manager.isEmpty() || beans.getBean(PlatformTransactionManager.class)
           == BeanFactoryAnnotationUtils.qualifiedBeanOfType(beans, TransactionManager.class, manager),
           "must use the primary transaction manager, because its work would be outside the transaction");

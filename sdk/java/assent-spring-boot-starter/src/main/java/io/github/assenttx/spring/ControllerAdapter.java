@@ -47,8 +47,6 @@ final class ControllerAdapter implements HandlerAdapter, Ordered {
   }
 
   /** Spring 6 requires this method. Its adapters for both kinds of handler return the same value. */
-  @Override
-  @SuppressWarnings("deprecation")
   public long getLastModified(HttpServletRequest request, Object handler) {
     return -1;
   }

@@ -64,6 +64,7 @@ final class HibernateCompletion {
         && holder.getEntityManager().getDelegate() instanceof SessionImplementor session ? Stream.of(session) : Stream.empty();
   }
 
+  @SuppressWarnings("removal") // Hibernate 6 has no other way to the queue
   private static void complete(SessionImplementor session) {
     if (session.isTransactionInProgress()) {
       try {
