@@ -6,9 +6,9 @@ import ssl
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Any, Concatenate, Self, Unpack, cast
 
+from ._annotations import signature_of
 from ._database import Database
 from ._errors import UsageError
-from ._handlers import signature_of
 from ._io import IO, AsyncIO, BlockingIO, Coro, block
 from ._local_commit import LocalCommit
 from ._model import Duration, KeyOutcome, Locks, Operation, Transaction, lock_list

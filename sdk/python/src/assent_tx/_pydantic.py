@@ -3,6 +3,7 @@
 Pydantic writes a Decimal as a string, which a declared operation rejects, and reads a number through a float.
 """
 
+from annotationlib import ForwardRef
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
@@ -14,6 +15,7 @@ type Schema = Mapping[str, Any]
 """A node of a pydantic core schema."""
 
 _RAW_VALIDATORS = ("function-before", "function-wrap", "function-plain")
+_NOT_VALIDATING = ("metadata", "serialization")
 
 
 def dump(model: Any) -> Any:
@@ -36,6 +38,29 @@ def _unquote(written: Any, original: Any) -> Any:
     if isinstance(written, list) and isinstance(original, list | tuple | deque) and len(written) == len(original):
         return list(map(_unquote, written, original, strict=False))
     return written
+
+
+def complete_adapter(annotation: Any) -> Any:
+    """Return a TypeAdapter, or raise NameError. By itself, pydantic would report an undefined name in every call."""
+    from pydantic import TypeAdapter
+
+    adapter = TypeAdapter(annotation)
+    adapter.rebuild()
+    for reference in _references(adapter.core_schema):
+        raise NameError(f"name {reference.__forward_arg__!r} is not defined", name=reference.__forward_arg__)
+    return adapter
+
+
+def _references(node: Any) -> Iterator[ForwardRef]:
+    """Find the names that pydantic has taken for values, such as an undefined `check` in `AfterValidator(check)`."""
+    if isinstance(node, ForwardRef):
+        yield node
+    elif isinstance(node, list | tuple):
+        for item in node:
+            yield from _references(item)
+    elif isinstance(node, dict):
+        is_schema = isinstance(node.get("type"), str)  # otherwise the keys may be the names of fields
+        yield from _references([item for key, item in node.items() if not (is_schema and key in _NOT_VALIDATING)])
 
 
 def load(adapter: Any, value: Any, dumps: Callable[[Any], bytes], decimals: bool) -> Any:
