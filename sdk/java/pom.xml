@@ -24,8 +24,8 @@
     <boot4.version>4.2.1</boot4.version>
     <spring-boot.version>${boot4.version}</spring-boot.version>
     <spring-cloud.version>2026.0.1</spring-cloud.version>
-    <openfeign.version>5.1.0</openfeign.version>
-    <feign.version>13.17</feign.version>
+    <openfeign.version>5.1.1</openfeign.version>
+    <feign.version>13.20</feign.version>
     <hikari.version>7.1.0</hikari.version>
     <jackson3.version>3.3.1</jackson3.version>
     <mybatis.version>3.6.0</mybatis.version>
