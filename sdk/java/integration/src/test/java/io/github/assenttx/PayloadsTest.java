@@ -1,0 +1,33 @@
+package io.github.assenttx;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.JsonNodeFactory;
+import java.util.List;
+import java.util.Map;
+import org.junit.jupiter.api.Test;
+import org.springframework.boot.SpringBootVersion;
+
+/** Tests the default codec. Under Spring Boot 4, both versions of Jackson are on the class path. */
+class PayloadsTest {
+  record Order(JsonNode details) {}
+
+  @Test
+  void treeOfJackson2IsNeverWrittenAsABean() {
+    JsonNode tree = JsonNodeFactory.instance.objectNode().put("amount", 30);
+    Payloads payloads = new Payloads(null);
+    Map.of(tree, "{\"amount\":30}", new Order(tree), "{\"details\":{\"amount\":30}}", List.of(tree.get("amount")), "[30]")
+        .forEach((value, text) -> {
+          assertEquals(text, new Jackson2Codec().encode(value));
+          if (SpringBootVersion.getVersion().startsWith("3.")) {
+            assertEquals(text, payloads.encode(value).toString());
+          } else {
+            String message = assertThrows(IllegalArgumentException.class, () -> payloads.encode(value)).getMessage();
+            assertTrue(message.contains("Jackson2Codec"), message);
+          }
+        });
+  }
+}
