@@ -182,7 +182,7 @@ func (tx *Tx) startNamed(ctx context.Context, i int, locks []Lock) error {
 		tx.end(err)
 		return err
 	}
-	return tx.countStep(ctx, true) // an enclosing branch cannot roll this one back either
+	return tx.markNamedBranch(ctx) // an enclosing branch cannot roll this one back either
 }
 
 // explainOldNode says what to do about a node that rejects the branches in a begin, because it does not know the field.

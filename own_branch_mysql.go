@@ -39,6 +39,7 @@ type xaBranch struct {
 	row      outcomeKey
 	joins    bool // see OwnDatabase.MultiStatements
 	level    sql.IsolationLevel
+	marks    xaMarks
 	prepared bool
 
 	mayHideErrors  bool  // the account can see a routine whose handler could hide that XA has rejected a statement
@@ -90,8 +91,8 @@ func (b *xaBranch) enter(ctx context.Context, d OwnDatabase, ticket string) (_ *
 
 func (b *xaBranch) hasSnapshot() bool { return b.level == sql.LevelRepeatableRead }
 
-func (b *xaBranch) prepare(ctx context.Context, steps int) error {
-	err := b.checkSteps(ctx, steps)
+func (b *xaBranch) prepare(ctx context.Context, needed []int) error {
+	err := b.checkMarks(ctx, needed)
 	if err == nil {
 		err = b.checkRejected(ctx)
 	}
@@ -99,7 +100,7 @@ func (b *xaBranch) prepare(ctx context.Context, steps int) error {
 		_, err = b.local.ExecContext(ctx, b.script.Prepare[0]) // XA END
 	}
 	switch {
-	case errors.Is(err, ErrStepRolledBack), errors.Is(err, routine.ErrRejectedInXA):
+	case errors.Is(err, ErrStepRolledBack), errors.Is(err, errStepNotCounted), errors.Is(err, routine.ErrRejectedInXA):
 		return err
 	case errors.Is(err, sql.ErrTxDone) && ctx.Err() == nil:
 		return errEndedByFunction

@@ -1,197 +1,250 @@
 package assent
 
 import (
+	"cmp"
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
-	"regexp"
-	"strings"
+	"slices"
 	"sync"
 )
 
 // A step reaches the coordinator at once, so a rollback to a savepoint cannot take it back, and the client does not see that
-// rollback. Each step therefore raises a count inside its own branch, which the rollback lowers again. A branch is prepared
-// only if its count is complete. See docs/internals/savepoints.md.
+// rollback. Each step therefore leaves a mark inside its own branch, which the rollback removes. A branch is prepared only if
+// every step that has written still has its mark. See docs/internals/savepoints.md.
+//
+//   - A mark belongs where its step begins, because a rollback need not wait for the step's response. Only the response
+//     shows whether the step has written, so some marks turn out not to matter.
+//   - A mark never goes through the function's *sql.Tx. Another goroutine may have rows open, which a statement would damage.
+//     With Connector, the connection writes the mark before its next statement. On a plain pool of pgx, the step waits until
+//     the connection is free. No other driver can tell when that is, so its plain pools refuse the step.
 
-const savepointsGuide = "(see docs/guides/own-branches.md#savepoints)"
+const (
+	savepointsGuide = "(see docs/guides/own-branches.md#savepoints)"
+	connectorHint   = "open OwnDatabase.DB with sql.OpenDB(assent.Connector(c)), where c is the driver's connector"
+)
 
 // ErrStepRolledBack means that an own branch has rolled back to a savepoint from before a step that did more than lock or read.
 var ErrStepRolledBack = errors.New(
 	"STEP_ROLLED_BACK: a rollback to a savepoint has undone the work around a step, which cannot be taken back, " +
 		"so the transaction cannot commit: take the step after that work has succeeded " + savepointsGuide)
 
-var errStepNotCounted = errors.New(
-	"STEP_NOT_COUNTED: a step writes to its own branch, and that write failed, so the transaction cannot commit: " +
-		"close your rows, and roll back a failed statement, before you take a step " + savepointsGuide)
-
-// stepCounter counts the steps of one own branch while its function runs.
-type stepCounter struct {
-	tx    *Tx
-	outer *stepCounter // of the branch in whose function this branch began, or nil; it may belong to another transaction
-
-	earlier *stepCounter // of the transaction's previous branch, or nil
-
-	mu        sync.Mutex   // held while a count runs, because a connection takes one statement at a time
-	increment func() error // raises the database's count; nil once the function has returned
-	steps     int
-	failure   error // of a count
-}
-
-type stepCounterKey struct{}
-
-// callCounting calls a branch's function, and returns how many steps it has counted in the branch.
-func (tx *Tx) callCounting(ctx context.Context, branch localBranch, f func(context.Context) error) (steps int, err error) {
-	// A count uses the branch's context, because the step has taken effect even if its own context has ended since.
-	c := &stepCounter{tx: tx, increment: func() error { return branch.countStep(ctx) }}
-	c.outer, _ = ctx.Value(stepCounterKey{}).(*stepCounter)
-	tx.mu.Lock()
-	c.earlier, tx.lastCounter = tx.lastCounter, c
-	tx.mu.Unlock()
-	defer func() { // also if f panics
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		c.increment, steps = nil, c.steps
-		if err == nil {
-			err = c.failure
-		}
-	}()
-	return 0, f(context.WithValue(ctx, stepCounterKey{}, c))
-}
-
-// count counts a step, unless the branch's function has returned. If it fails, the transaction cannot commit.
-func (c *stepCounter) count() (open bool, err error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.increment == nil {
-		return false, nil
-	}
-	if c.failure == nil {
-		c.steps++
-		if err := c.increment(); err != nil {
-			c.failure = c.tx.explainStop(fmt.Errorf("assent: %w", err))
-			c.tx.end(c.failure)
-		}
-	}
-	return true, c.failure
-}
-
-// countStep counts a step in the open branches that ctx names. If it names none, any branch's function may have taken
-// the step with an outer context, so the step counts in all. The step of a new branch is the exception: branches that
-// run side by side must not fail each other.
-func (tx *Tx) countStep(ctx context.Context, beginsBranch bool) error {
-	named := false
-	for c, _ := ctx.Value(stepCounterKey{}).(*stepCounter); c != nil; c = c.outer {
-		if c.tx.id != tx.id {
-			continue
-		}
-		open, err := c.count()
-		if err != nil {
-			return err
-		}
-		named = named || open
-	}
-	if named || beginsBranch {
-		return nil
-	}
-	tx.mu.Lock()
-	last := tx.lastCounter
-	tx.mu.Unlock()
-	for c := last; c != nil; c = c.earlier {
-		if _, err := c.count(); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// On PostgreSQL, the count is a transaction-local setting.
-const (
-	stepsSetting   = "assent.steps"
-	survivingSteps = `coalesce(nullif(current_setting('` + stepsSetting + `', true), ''), '0')::int`
+var (
+	errStepNotCounted = errors.New(
+		"STEP_NOT_COUNTED: a step writes to its own branch, and that write failed, so the transaction cannot commit: " +
+			"roll back a failed statement before you take a step " + savepointsGuide)
+	errNeedsConnector = errors.New(
+		"STEP_NOT_COUNTED: a branch on this pool cannot take steps, so the transaction cannot commit: " +
+			connectorHint + " " + savepointsGuide)
+	errRowsStayOpen = errors.New(
+		"STEP_NOT_COUNTED: a step has waited in vain for its branch's rows to close, so the transaction cannot commit: " +
+			connectorHint + " " + savepointsGuide)
 )
 
-func (b *postgresBranch) countStep(ctx context.Context) error {
-	// With an argument, pgx keeps the statement prepared, and lib/pq does not mistake open rows for its result.
-	if _, err := b.local.ExecContext(ctx, `SELECT set_config($1, (`+survivingSteps+` + 1)::text, true)`, stepsSetting); err != nil {
-		return fmt.Errorf("%w: %w", errStepNotCounted, err)
+// stepKind is what is known about a step before its response.
+type stepKind uint8
+
+const (
+	writingStep stepKind = iota // writes, unless it is rejected
+	maybeRead                   // may only read, which depends on the keys that its services declare
+	branchStep                  // begins an own branch
+)
+
+func kindOf(ops []StepOperation) stepKind {
+	for _, op := range ops {
+		if !op.Now || op.Action != "" || slices.ContainsFunc(op.Locks, func(l Lock) bool { return l.Mode != ModeShared }) {
+			return writingStep
+		}
 	}
-	return nil
+	return maybeRead
 }
 
-// On MySQL, the count is in the branch's outcome row. createCountStep is a copy from sdk/sql/mysql.sql.
-const createCountStep = `CREATE PROCEDURE IF NOT EXISTS assent_v1_count_step(id VARBINARY(36), branch_number BIGINT)
-SQL SECURITY DEFINER
-UPDATE assent_outcome SET reason = COALESCE(reason, 0) + 1
-WHERE txn = id AND branch = branch_number AND session = 'own' AND connection_id = CONNECTION_ID()`
+// branchSteps has the steps that one own branch has taken while its function runs.
+type branchSteps struct {
+	tx     *Tx
+	branch localBranch
+	ctx    context.Context // the branch's, because a driver closes the connection of a statement whose context ends
 
-func (b *xaBranch) countStep(ctx context.Context) error {
-	_, err := b.local.ExecContext(ctx, fmt.Sprintf(`CALL assent_v1_count_step(X'%x', %d)`, b.row.Transaction, b.row.Branch))
-	switch {
-	case err == nil:
-		return nil
-	case cannotCall.MatchString(err.Error()):
-		return explainMissingProcedure(ctx, b.local, err)
-	}
-	return fmt.Errorf("%w: %w", errStepNotCounted, err)
+	outer   *branchSteps // of the branch in whose function this branch began, or nil; it may belong to another transaction
+	earlier *branchSteps // of the transaction's previous branch, or nil
+
+	wrapped bool // the pool uses Connector; set before the function runs
+
+	mu      sync.Mutex // held while a mark is written
+	open    bool       // the function runs
+	pending []*stepMark
+	marked  []*stepMark
+	marks   int   // how many were written, or attempted
+	failure error // of a mark that matters
 }
 
-// checkSteps returns ErrStepRolledBack unless the branch still has all its steps.
-func (b *xaBranch) checkSteps(ctx context.Context, steps int) error {
-	if steps == 0 {
+// stepMark is one step in one branch. The mutex of steps guards the other fields.
+type stepMark struct {
+	steps   *branchSteps
+	number  int   // 0 until the mark is written
+	failure error // why it could not be written
+	wrote   bool  // the coordinator has accepted the step, which is no read
+	ended   bool  // the step has returned
+}
+
+type branchStepsKey struct{}
+
+// call calls the branch's function. It returns the numbers of the marks that must have survived, in ascending order.
+func (s *branchSteps) call(f func(context.Context) error) (needed []int, err error) {
+	s.outer, _ = s.ctx.Value(branchStepsKey{}).(*branchSteps)
+	s.open = true
+	s.tx.mu.Lock()
+	s.earlier, s.tx.lastBranch = s.tx.lastBranch, s
+	s.tx.mu.Unlock()
+	defer func() { // also if f panics
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		for _, m := range s.marked {
+			if m.wrote || !m.ended {
+				needed = append(needed, m.number)
+			}
+		}
+		s.open, s.pending, s.marked = false, nil, nil // with Connector, no statement has followed a pending step, so no rollback has
+		needed, err = slices.Compact(needed), cmp.Or(err, s.failure)
+	}()
+	return nil, f(context.WithValue(s.ctx, branchStepsKey{}, s))
+}
+
+// begin notes a step that is about to be sent. It returns nil if the branch's function has returned.
+func (s *branchSteps) begin() *stepMark {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.open {
 		return nil
 	}
-	var surviving sql.NullInt64
-	query := fmt.Sprintf(`SELECT reason FROM assent_outcome WHERE txn = X'%x' AND branch = %d`, b.row.Transaction, b.row.Branch)
-	if err := b.local.QueryRowContext(ctx, query).Scan(&surviving); err != nil {
+	m := &stepMark{steps: s}
+	s.pending = append(s.pending, m)
+	return m
+}
+
+// markPending writes the mark of the pending steps on a connection of Connector. It fails only if ctx has ended. Any other
+// failure must not stop the application's statement, which may be the rollback that repairs the branch.
+func (s *branchSteps) markPending(ctx context.Context, conn contextConn) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.pending) == 0 {
+		return nil
+	}
+	if err := ctx.Err(); err != nil { // the steps stay pending
 		return err
 	}
-	if surviving.Int64 != int64(steps) {
-		return ErrStepRolledBack
+	certain := !slices.ContainsFunc(s.pending, func(m *stepMark) bool { return !m.wrote })
+	s.noteMark(s.branch.mark(ctx, conn, s.marks+1, certain))
+	return nil
+}
+
+// noteMark records the result of writing the next mark. All pending steps share it, because a rollback passes either all of
+// them or none. The caller holds mu.
+func (s *branchSteps) noteMark(failure error) {
+	s.marks++
+	for _, m := range s.pending {
+		if m.failure = failure; failure == nil {
+			m.number = s.marks
+			s.marked = append(s.marked, m)
+		} else if m.wrote {
+			s.fail(failure)
+		}
+	}
+	s.pending = nil
+}
+
+// fail keeps the transaction from committing, and returns the reason. The caller holds mu.
+func (s *branchSteps) fail(err error) error {
+	if s.failure == nil {
+		s.failure = s.tx.explainStop(fmt.Errorf("assent: %w", err))
+		s.tx.end(s.failure)
+	}
+	return s.failure
+}
+
+// require fails the transaction if the step cannot get its mark. On a plain pool, it waits for that mark.
+func (m *stepMark) require(ctx context.Context) error {
+	s := m.steps
+	var err error
+	if !s.wrapped {
+		err = s.awaitMark(ctx, m)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err = cmp.Or(m.failure, err); err != nil {
+		return s.fail(err)
 	}
 	return nil
 }
 
-// These match the numbers in errors of github.com/go-sql-driver/mysql.
-var (
-	noProcedure   = regexp.MustCompile(`^Error 1305\b`)
-	brokenDefiner = regexp.MustCompile(`^Error (1449|1142|1143)\b`) // the account is gone, or may not update the table
-	cannotCall    = regexp.MustCompile(noProcedure.String() + `|` + brokenDefiner.String() + `|^Error 1370\b`)
-)
-
-// checkStepCounter returns an error if the branches of a MySQL database could not count their steps. It leaves other
-// faults, such as a server that is read-only for now, to the branches.
-func checkStepCounter(ctx context.Context, db *sql.DB) error {
-	_, err := db.ExecContext(ctx, `CALL assent_v1_count_step(NULL, NULL)`) // matches no row
-	if err == nil || !cannotCall.MatchString(err.Error()) {
-		return nil
+// end notes that the step has returned.
+func (m *stepMark) end(wrote bool) {
+	s := m.steps
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	m.wrote, m.ended = wrote, true
+	if !wrote {
+		s.pending = slices.DeleteFunc(s.pending, func(other *stepMark) bool { return other == m })
 	}
-	if noProcedure.MatchString(err.Error()) { // an application may start before its database's first agent
-		const query = `SELECT count(*) = 0 FROM information_schema.routines
-			WHERE routine_schema = DATABASE() AND routine_name = 'assent_v1_begin_own'`
-		var awaitsAgent bool
-		if db.QueryRowContext(ctx, query).Scan(&awaitsAgent) == nil && awaitsAgent {
-			return nil
+}
+
+// stepMarks has a step's mark in each branch whose rollback could pass the step.
+type stepMarks []*stepMark
+
+// beginStep precedes a step's request. Unless it fails, the caller must call end on the result.
+//
+// The step belongs to the open branches that ctx names. If it names none, any branch's function may have taken the step with
+// an outer context, so the step belongs to all. The step of a new branch is the exception: branches that run side by side
+// must not fail each other.
+func (tx *Tx) beginStep(ctx context.Context, kind stepKind) (stepMarks, error) {
+	if err := tx.err(); err != nil {
+		return nil, err
+	}
+	var marks stepMarks
+	add := func(s *branchSteps) {
+		if m := s.begin(); m != nil {
+			marks = append(marks, m)
 		}
 	}
-	return explainMissingProcedure(ctx, db, err)
-}
-
-type rowQuerier interface {
-	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
-}
-
-// explainMissingProcedure returns an error with the SQL that lets db's account call assent_v1_count_step.
-func explainMissingProcedure(ctx context.Context, db rowQuerier, cause error) error {
-	account := "USER@HOST"
-	_ = db.QueryRowContext(ctx, `SELECT CURRENT_USER()`).Scan(&account) // the placeholder will do
-	at := max(strings.LastIndexByte(account, '@'), 0)
-	quote := strings.NewReplacer(`'`, `''`).Replace
-	script := fmt.Sprintf("%s;\nGRANT EXECUTE ON PROCEDURE assent_v1_count_step TO '%s'@'%s';",
-		createCountStep, quote(account[:at]), quote(strings.TrimPrefix(account[at:], "@")))
-	if brokenDefiner.MatchString(cause.Error()) {
-		script = "DROP PROCEDURE IF EXISTS assent_v1_count_step;\n" + script
+	for s, _ := ctx.Value(branchStepsKey{}).(*branchSteps); s != nil; s = s.outer {
+		if s.tx.id == tx.id {
+			add(s)
+		}
 	}
-	return fmt.Errorf("PROCEDURE_MISSING: this account cannot call assent_v1_count_step (%w): upgrade and restart the database's agent, "+
-		"which creates the procedure, and grant EXECUTE on it. An administrator can also run this in the database:\n%s", cause, script)
+	if len(marks) == 0 && kind != branchStep {
+		tx.mu.Lock()
+		last := tx.lastBranch
+		tx.mu.Unlock()
+		for s := last; s != nil; s = s.earlier {
+			add(s)
+		}
+	}
+	for _, m := range marks {
+		if kind == maybeRead { // a read needs no mark, so it must neither wait for rows nor be refused
+			m.steps.tryMark(m)
+		} else if err := m.require(ctx); err != nil {
+			_ = marks.end(ctx, false) // it fails only after a write
+			return nil, err
+		}
+	}
+	return marks, nil
+}
+
+// end follows the step's response. If it fails, the transaction cannot commit.
+func (marks stepMarks) end(ctx context.Context, wrote bool) (err error) {
+	for _, m := range marks {
+		if m.end(wrote); wrote && err == nil {
+			err = m.require(ctx)
+		}
+	}
+	return err
+}
+
+// markNamedBranch marks the start of a named branch, which is a step without a request.
+func (tx *Tx) markNamedBranch(ctx context.Context) error {
+	marks, err := tx.beginStep(ctx, branchStep)
+	if err != nil {
+		return err
+	}
+	return marks.end(ctx, true)
 }

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
 
@@ -66,8 +67,17 @@ func reserve(ctx context.Context, tx *assent.Tx, stockURL, item string) error {
 	return nil
 }
 
+func openShop(dsn string) (*sql.DB, error) {
+	config, err := pgx.ParseConfig(dsn)
+	if err != nil {
+		return nil, err
+	}
+	return sql.OpenDB(assent.Connector(stdlib.GetConnector(*config))), nil
+}
+
 func shopOnPool(pool *pgxpool.Pool) assent.OwnDatabase {
-	db := stdlib.OpenDBFromPool(pool)
+	db := sql.OpenDB(assent.Connector(stdlib.GetPoolConnector(pool)))
+	db.SetMaxIdleConns(0) // idle connections belong to pool
 	db.SetMaxOpenConns(int(pool.Config().MaxConns))
 	return assent.OwnDatabase{Service: "shop-db", DB: db}
 }

@@ -58,7 +58,7 @@ func testMySQLOwnBranches(t *testing.T, joins bool) {
 		"rollback of an open branch": s.rollbackWhileOpen, "hung client": s.hungClient, "lost response to XA PREPARE": s.lostXAPrepare,
 		"canceled statement": s.canceledStatement, "abort with a full pool": s.abortWithFullPool, "round trips": s.roundTrips,
 		"late locks": s.lateLocks,
-		"savepoints": s.savepoints, "missing procedure": s.missingProcedure, "swallowed rejections": s.swallowedRejections,
+		"pools":      s.mysqlPools, "missing procedure": s.missingProcedure, "swallowed rejections": s.swallowedRejections,
 	} {
 		t.Run(name, test)
 	}
@@ -75,7 +75,7 @@ func (s *mysqlSystem) open(t *testing.T, wrap func(net.Conn) net.Conn) assent.Ow
 	}
 	connector, err := mysql.NewConnector(config)
 	testkit.NoError(t, err)
-	db := sql.OpenDB(connector)
+	db := sql.OpenDB(assent.Connector(connector))
 	db.SetMaxOpenConns(1)
 	t.Cleanup(func() { db.Close() })
 	return assent.OwnDatabase{Service: "shop-db", DB: db, MySQL: true, MultiStatements: s.joins, Isolation: sql.LevelReadCommitted}

@@ -5,21 +5,35 @@ package own
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"net"
 	"strings"
 	"testing"
+
+	"github.com/go-sql-driver/mysql"
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/test/support/testkit"
 	sdksql "github.com/assent-tx/assent/sdk/sql"
 )
 
-// Without the procedure that counts steps, Check and each step fail with SQL that repairs the database.
+func (s *mysqlSystem) mysqlPools(t *testing.T) {
+	config := mysql.NewConfig()
+	config.User, config.Net, config.Addr, config.DBName, config.MultiStatements = "app", "tcp", s.mysql.Address, "shop", s.joins
+	connector := testkit.Must(mysql.NewConnector(config))
+	s.Service("wallet").Action("book")
+	s.wrappedPools(t, connector)
+	t.Run("plain", func(t *testing.T) { s.refusesSteps(t, s.shopThrough(t, connector)) })
+}
+
+// Without the procedure that counts steps, Check and each count fail with SQL that repairs the database.
 func (s *mysqlSystem) missingProcedure(t *testing.T) {
 	s.Service("purse")
 	pay := func(d assent.OwnDatabase) error {
 		_, err := s.run(t, func(ctx context.Context, tx *assent.Tx) error {
-			return tx.Own(ctx, d, func(ctx context.Context, _ *sql.Tx) error { return tx.Defer(ctx, "purse", 30) })
+			return tx.Own(ctx, d, func(ctx context.Context, local *sql.Tx) error {
+				return errors.Join(tx.Defer(ctx, "purse", 30), statements(`DO 0`)(ctx, local))
+			})
 		})
 		return err
 	}

@@ -25,28 +25,37 @@ func rolledBack(step stepIn) stepIn {
 	}
 }
 
-// savepoints runs on PostgreSQL and on MySQL.
-func (s *system) savepoints(t *testing.T) {
-	s.Service("wallet").Action("book")
-	pay := func(ctx context.Context, tx *assent.Tx, _ *sql.Tx) error { return tx.Defer(ctx, "wallet", 30) }
-	now := func(locks ...assent.Lock) stepIn {
-		return func(ctx context.Context, tx *assent.Tx, _ *sql.Tx) error {
-			_, err := tx.Now(ctx, "wallet", 30, locks...)
-			return err
-		}
+func pay(ctx context.Context, tx *assent.Tx, _ *sql.Tx) error { return tx.Defer(ctx, "wallet", 30) }
+
+func lock(ctx context.Context, tx *assent.Tx, _ *sql.Tx) error {
+	return tx.Lock(ctx, assent.Exclusive("k").Of("wallet"))
+}
+
+func now(locks ...assent.Lock) stepIn {
+	return func(ctx context.Context, tx *assent.Tx, _ *sql.Tx) error {
+		_, err := tx.Now(ctx, "wallet", 30, locks...)
+		return err
 	}
-	const undone, notCounted = "STEP_ROLLED_BACK", "STEP_NOT_COUNTED"
-	for _, c := range []struct {
-		name, want string
-		step       stepIn
-	}{
+}
+
+var read = now(assent.Shared("k"))
+
+const undone, notCounted = "STEP_ROLLED_BACK", "STEP_NOT_COUNTED"
+
+// stepCase is a branch's function, and part of the error of its transaction. Without an error, the transaction must commit.
+type stepCase struct {
+	name, want string
+	step       stepIn
+}
+
+// savepoints runs on PostgreSQL and on MySQL. It needs the service "wallet".
+func (s *system) savepoints(t *testing.T, shop assent.OwnDatabase) {
+	s.wantOutcomes(t, shop, []stepCase{
 		{"a deferred operation", undone, rolledBack(pay)},
 		{"an immediate write", undone, rolledBack(now(assent.Exclusive("k")))},
 		{"an immediate operation without keys", undone, rolledBack(now())},
-		{"a read", "", rolledBack(now(assent.Shared("k")))},
-		{"a lock", "", rolledBack(func(ctx context.Context, tx *assent.Tx, _ *sql.Tx) error {
-			return tx.Lock(ctx, assent.Exclusive("k").Of("wallet"))
-		})},
+		{"a read", "", rolledBack(read)},
+		{"a lock", "", rolledBack(lock)},
 		{"a message", undone, rolledBack(func(ctx context.Context, tx *assent.Tx, _ *sql.Tx) error {
 			return tx.AfterCommit(ctx, "wallet", "book", 30)
 		})},
@@ -76,18 +85,16 @@ func (s *system) savepoints(t *testing.T) {
 			steps.Wait()
 			return errors.Join(errors.Join(errs...), statements(`SAVEPOINT s`, `ROLLBACK TO SAVEPOINT s`)(ctx, local))
 		}},
-		{"open rows, and an error that is ignored", notCounted, func(ctx context.Context, tx *assent.Tx, local *sql.Tx) error {
-			rows, err := local.QueryContext(ctx, `SELECT 1 UNION SELECT 2`) //nolint:rowserrcheck // the rows only stay open
-			testkit.NoError(t, err)
-			defer rows.Close()
-			wantError(t, pay(ctx, tx, local), notCounted)
-			return nil
-		}},
-	} {
+	})
+}
+
+func (s *system) wantOutcomes(t *testing.T, shop assent.OwnDatabase, cases []stepCase) {
+	t.Helper()
+	for _, c := range cases {
 		var id string
 		err := s.Client.Run(t.Context(), func(ctx context.Context, tx *assent.Tx) error {
 			id = tx.ID()
-			_ = tx.Own(ctx, s.shop, func(ctx context.Context, local *sql.Tx) error { // Run must report the failure by itself
+			_ = tx.Own(ctx, shop, func(ctx context.Context, local *sql.Tx) error { // Run must report the failure by itself
 				return errors.Join(statements(insertOrder(id))(ctx, local), c.step(ctx, tx, local))
 			})
 			return nil

@@ -1,0 +1,116 @@
+package assent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"reflect"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// On PostgreSQL, each mark is a transaction-local setting.
+const markSetting = "assent.step_"
+
+func setMark(number int) string { return fmt.Sprintf("SET LOCAL %s%d = on", markSetting, number) }
+
+func (*postgresBranch) mark(ctx context.Context, conn contextConn, number int, _ bool) error {
+	if _, err := conn.ExecContext(ctx, setMark(number), nil); err != nil {
+		return fmt.Errorf("%w: %w", errStepNotCounted, err)
+	}
+	return nil
+}
+
+// checkMarks returns statements that fail with AS007 unless all these marks have survived.
+func checkMarks(needed []int) string {
+	numbers := make([]string, len(needed))
+	for i, number := range needed {
+		numbers[i] = strconv.Itoa(number)
+	}
+	return fmt.Sprintf(`SELECT set_config('assent.steps', count(*)::text, true) FROM unnest(ARRAY[%s]) n `+
+		`WHERE current_setting('%s' || n, true) = 'on'; CALL assent_v1.check_steps(%d)`, strings.Join(numbers, ","), markSetting, len(needed))
+}
+
+// The rest of this file marks steps on a pool without Connector.
+
+const (
+	busyWait     = 5 * time.Second // rows that stay open this long are probably waiting for the step
+	minBusyPause = 50 * time.Microsecond
+	maxBusyPause = time.Millisecond
+	// busyLooks is the number of attempts between two pauses. The connection's lock is mostly handed over just as a query
+	// has opened its rows, which may close at once.
+	busyLooks = 4
+)
+
+// awaitMark returns once m is no longer pending.
+func (s *branchSteps) awaitMark(ctx context.Context, m *stepMark) error {
+	var waited time.Duration // without the time for which statements run, because those end by themselves
+	for pause := minBusyPause; s.tryMark(m); pause = min(2*pause, maxBusyPause) {
+		start := time.Now()
+		if !sleep(ctx, pause) {
+			return fmt.Errorf("%w: %w", errRowsStayOpen, ended(ctx))
+		}
+		if waited += time.Since(start); waited > busyWait {
+			return errRowsStayOpen
+		}
+	}
+	return nil
+}
+
+// tryMark writes m's mark on a plain pool, unless the connection is busy.
+func (s *branchSteps) tryMark(m *stepMark) (busy bool) {
+	if s.wrapped {
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if m.number > 0 || m.failure != nil || !s.open { // once the function has returned, the connection may serve other work
+		return false
+	}
+	for range busyLooks {
+		if busy, err := s.branch.markIfFree(s.ctx, s.marks+1); !busy {
+			s.noteMark(err)
+			return false
+		}
+	}
+	return true
+}
+
+// markIfFree uses Raw, which holds the lock that database/sql takes for every call of the driver. It reaches pgx by reflection,
+// so that the client compiles no driver.
+func (b *postgresBranch) markIfFree(ctx context.Context, number int) (busy bool, err error) {
+	failure := errNeedsConnector
+	closed := b.conn.Raw(func(conn any) error {
+		pgx := callMethod(reflect.ValueOf(conn).MethodByName("Conn")) // with constant names, the linker can still drop other methods
+		pg, ok := callMethod(reflect.ValueOf(pgx).MethodByName("PgConn")).(interface{ IsBusy() bool })
+		if !ok {
+			return nil
+		}
+		if busy = pg.IsBusy(); busy {
+			failure = nil
+		} else if reader, ok := callMethod(reflect.ValueOf(pg).MethodByName("Exec"), ctx, setMark(number)).(io.Closer); ok {
+			// Close reads no result. That would overwrite the columns of an empty result that the application still has open.
+			failure = reader.Close()
+		}
+		return nil // after driver.ErrBadConn, Raw would wait for the end of the transaction
+	})
+	if err = cmp.Or(closed, failure); err != nil && !errors.Is(err, errNeedsConnector) {
+		return false, fmt.Errorf("%w: %w", errStepNotCounted, cmp.Or(ctx.Err(), err))
+	}
+	return busy, err
+}
+
+// callMethod calls a method that has one result. If there is no such method, it returns a value without methods.
+func callMethod(method reflect.Value, args ...any) any {
+	if !method.IsValid() || method.Type().NumIn() != len(args) || method.Type().NumOut() != 1 {
+		return struct{}{}
+	}
+	values := make([]reflect.Value, len(args))
+	for i, arg := range args {
+		values[i] = reflect.ValueOf(arg)
+	}
+	return cmp.Or[any](method.Call(values)[0].Interface(), struct{}{})
+}
