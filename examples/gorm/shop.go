@@ -5,6 +5,9 @@ import (
 	"context"
 	"database/sql"
 
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/stdlib"
+	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
 
 	"github.com/assent-tx/assent"
@@ -14,6 +17,16 @@ import (
 type Order struct {
 	ID    string
 	Price int
+}
+
+// Open opens the shop's database with a pool whose branches can take steps at any time.
+func Open(dsn string, options ...gorm.Option) (*gorm.DB, error) {
+	config, err := pgx.ParseConfig(dsn)
+	if err != nil {
+		return nil, err
+	}
+	pool := sql.OpenDB(assent.Connector(stdlib.GetConnector(*config)))
+	return gorm.Open(postgres.New(postgres.Config{Conn: pool}), options...)
 }
 
 // PlaceOrder stores the order and debits its price, or does neither.

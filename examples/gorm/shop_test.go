@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
 
 	"github.com/assent-tx/assent"
@@ -19,7 +18,7 @@ import (
 
 func startShop(t *testing.T) (*assenttest.Coordinator, *gorm.DB) {
 	dsn := pgtest.Start(t).DSN("postgres")
-	db, err := gorm.Open(postgres.Open(dsn))
+	db, err := Open(dsn)
 	testkit.NoError(t, err)
 	testkit.NoError(t, db.AutoMigrate(&Order{}))
 	c := assenttest.Start(t)

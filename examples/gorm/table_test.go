@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"testing"
 
-	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
 	"gorm.io/gorm/logger"
 
@@ -25,7 +24,7 @@ func TestGORMBehavesAsInItsOwnTransaction(t *testing.T) {
 	for i, prepareStmt := range testkit.Sample(0, false, true) {
 		t.Run(fmt.Sprint("PrepareStmt=", prepareStmt), func(t *testing.T) {
 			database := plaintx.PostgreSQL(t, server, fmt.Sprint("gorm", i))
-			db, err := gorm.Open(postgres.Open(database.DSN), &gorm.Config{TranslateError: true, PrepareStmt: prepareStmt, Logger: logger.Discard})
+			db, err := Open(database.DSN, &gorm.Config{TranslateError: true, PrepareStmt: prepareStmt, Logger: logger.Discard})
 			testkit.NoError(t, err)
 			plaintx.Run(t, database, library(t, db), gormPrograms...)
 		})

@@ -3,6 +3,7 @@ package bench
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"errors"
 	"net/url"
 	"strings"
@@ -10,6 +11,8 @@ import (
 	"github.com/go-sql-driver/mysql"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/stdlib"
+
+	"github.com/assent-tx/assent"
 )
 
 // shopEngine is what a shop needs from a kind of database server.
@@ -69,7 +72,9 @@ func commitAllPostgres(ctx context.Context, db *sql.DB, statements ...boundState
 	for _, s := range statements {
 		batch.Queue(s.sql, s.args...)
 	}
-	return conn.Raw(func(raw any) error { return raw.(*stdlib.Conn).Conn().SendBatch(ctx, &batch).Close() })
+	return conn.Raw(func(raw any) error {
+		return raw.(interface{ Unwrap() driver.Conn }).Unwrap().(*stdlib.Conn).Conn().SendBatch(ctx, &batch).Close()
+	})
 }
 
 // commitAllMySQL leaves the transaction open after an error, which ends the benchmark.
@@ -106,7 +111,7 @@ func recreatePostgres(ctx context.Context, server, name string) (*sql.DB, string
 		return nil, "", err
 	}
 	cfg.Database = name
-	return stdlib.OpenDB(*cfg), dsn, nil
+	return sql.OpenDB(assent.Connector(stdlib.GetConnector(*cfg))), dsn, nil
 }
 
 func recreateMySQL(ctx context.Context, server, name string) (*sql.DB, string, error) {
@@ -130,7 +135,7 @@ func recreateMySQL(ctx context.Context, server, name string) (*sql.DB, string, e
 	if err != nil {
 		return nil, "", err
 	}
-	return sql.OpenDB(connector), dsn, nil
+	return sql.OpenDB(assent.Connector(connector)), dsn, nil
 }
 
 // replaceDatabase closes admin.

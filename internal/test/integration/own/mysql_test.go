@@ -268,12 +268,14 @@ func (s *mysqlSystem) roundTrips(t *testing.T) {
 	s.Service("counted")
 	requests = 0
 	_, err = s.run(t, func(ctx context.Context, tx *assent.Tx) error {
-		return tx.Own(ctx, shop, func(ctx context.Context, _ *sql.Tx) error {
-			return errors.Join(tx.Defer(ctx, "counted", 1), tx.Defer(ctx, "counted", 2), tx.Lock(ctx, assent.Shared("k").Of("counted")))
+		return tx.Own(ctx, shop, func(ctx context.Context, local *sql.Tx) error {
+			work := statements(`DO 0`)
+			return errors.Join(tx.Defer(ctx, "counted", 1), tx.Defer(ctx, "counted", 2), work(ctx, local),
+				tx.Lock(ctx, assent.Shared("k").Of("counted")), work(ctx, local), tx.Defer(ctx, "counted", 3))
 		})
 	})
 	testkit.NoError(t, err)
-	if want += -1 + 2 + 1; requests != want { // no work, two counts and their check
+	if want += 1 + 1 + 1; requests != want { // a second statement, one count for the first two steps, and its check
 		t.Errorf("with steps: got %d requests, want %d", requests, want)
 	}
 }

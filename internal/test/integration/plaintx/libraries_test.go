@@ -42,7 +42,7 @@ func TestMySQL(t *testing.T) {
 	t.Parallel()
 	server := mysqltest.Start(t, mysqltest.Options{})
 	name := server.Database(t)
-	Run(t, MySQL(t, server.DSN(name), server.Open(t, name), server.MariaDB), SQL(server.Open(t, name), func(err error) string {
+	Run(t, MySQL(t, server.DSN(name), server.Open(t, name), server.MariaDB), SQL(openMySQL(t, server.DSN(name)), func(err error) string {
 		if cause, ok := errors.AsType[*mysql.MySQLError](err); ok && cause.Number == 1062 {
 			return DuplicateKey
 		}
@@ -52,10 +52,19 @@ func TestMySQL(t *testing.T) {
 	t.Run("error handlers", func(t *testing.T) {
 		name := server.Database(t)
 		db := MySQL(t, server.DSN(name), server.Open(t, name), server.MariaDB)
-		errorHandlersOnMySQL(t, db, SQL(server.Open(t, name), func(error) string { return "" }))
+		errorHandlersOnMySQL(t, db, SQL(openMySQL(t, server.DSN(name)), func(error) string { return "" }))
 	})
 }
 
+func openMySQL(t *testing.T, dsn string) *sql.DB {
+	config := testkit.Must(mysql.ParseDSN(dsn))
+	config.Logger = &mysql.NopLogger{} // programs break connections on purpose
+	db := sql.OpenDB(assent.Connector(testkit.Must(mysql.NewConnector(config))))
+	t.Cleanup(func() { _ = db.Close() })
+	return db
+}
+
+// openPgx returns a pool without assent.Connector, which only pgx can do without.
 func openPgx(t *testing.T, dsn string) *sql.DB {
 	db, err := sql.Open("pgx", dsn)
 	testkit.NoError(t, err)
@@ -69,7 +78,7 @@ func nativePgx(t *testing.T, config *pgxpool.Config) Library {
 	pool, err := pgxpool.NewWithConfig(t.Context(), config)
 	testkit.NoError(t, err)
 	t.Cleanup(pool.Close)
-	db := stdlib.OpenDBFromPool(pool)
+	db := sql.OpenDB(assent.Connector(stdlib.GetPoolConnector(pool)))
 	t.Cleanup(func() { _ = db.Close() })
 	library := SQL(db, PgxKind)
 	db.SetMaxIdleConns(0) // an idle connection belongs to pool

@@ -16,7 +16,8 @@ import (
 	"os"
 	"sync/atomic"
 
-	_ "github.com/jackc/pgx/v5/stdlib"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/discovery"
@@ -70,10 +71,11 @@ type relay struct {
 }
 
 func serveRelay(ctx context.Context) error {
-	db, err := sql.Open("pgx", os.Getenv("DATABASE_URL"))
+	config, err := pgx.ParseConfig(os.Getenv("DATABASE_URL"))
 	if err != nil {
 		return err
 	}
+	db := sql.OpenDB(assent.Connector(stdlib.GetConnector(*config)))
 	defer db.Close()
 	db.SetMaxIdleConns(10)
 	service := os.Getenv("SERVICE")
