@@ -1,17 +1,19 @@
 """Steps inside a savepoint of an own branch. The differential tables have the ordinary cases for each adapter."""
 
 import asyncio
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
+from functools import partial
 
 import pytest
 from local_commits import BOTH, LONG, NOTHING, Note, pay
 from sqlalchemy import create_engine, event, text
 from sqlalchemy.exc import IntegrityError
 from sqlalchemy.ext.asyncio import create_async_engine
-from support import driver_url
+from support import driver_url, query
 
-from assent_tx import AsyncClient, Client, Rejected, UsageError, _steps
+from assent_tx import AsyncClient, Client, Rejected, UsageError, _steps, django, sqlalchemy
 from assent_tx.sqlalchemy import AsyncSQLAlchemy, SQLAlchemy
 
 PAYMENT = pay().payload
@@ -192,4 +194,77 @@ def test_a_step_inside_an_async_stream_does_not_hang(database, endpoints, stored
 
     monkeypatch.setattr(_steps, "_BUSY_WAIT", 0)
     asyncio.run(main())
+    assert stored() == NOTHING
+
+
+@pytest.fixture(params=["SQLAlchemy", "Django"])
+def run_in_threads(request, endpoints, engine, database, django_database, monkeypatch):
+    """Runs work that can take a payment on another thread, in the middle of a statement of its own."""
+    in_django = request.param == "Django"
+
+    def execute(tx, statement):
+        if in_django:
+            with tx.db.cursor() as cursor:
+                cursor.execute(statement)
+        else:
+            tx.db.connection().exec_driver_sql(statement)
+
+    def await_waiting(tx):
+        while not query(database, "SELECT 1 FROM pg_locks WHERE locktype = 'advisory' AND objid = 7 AND NOT granted"):
+            assert not tx.aborted.is_set()
+
+    def run(work):
+        def pay_during_statement(tx):
+            def take_step():
+                await_waiting(tx)
+                tx.defer("till", PAYMENT)
+
+            def unblock():
+                assert has_looked.wait(120)
+                blocker.rollback()
+
+            payment, unblocked = threads.submit(take_step), threads.submit(unblock)
+            execute(tx, "SELECT pg_advisory_xact_lock(7)")
+            unblocked.result()
+            return payment
+
+        def is_busy(local, original=(django if in_django else sqlalchemy)._Local.is_busy):
+            busy = original(local)
+            has_looked.set()
+            return busy
+
+        has_looked = threading.Event()
+        monkeypatch.setattr((django if in_django else sqlalchemy)._Local, "is_busy", is_busy)
+        own = django.Django(service="shop-db") if in_django else SQLAlchemy(engine, service="shop-db")
+        with engine.connect() as blocker, ThreadPoolExecutor(2) as threads, Client(endpoints, own=own) as client:
+            blocker.exec_driver_sql("SELECT pg_advisory_xact_lock(7)")
+            client.run(lambda tx: work(partial(execute, tx), partial(pay_during_statement, tx)), **LONG)
+
+    return run
+
+
+def test_a_step_outwaits_a_slow_statement_of_another_thread(run_in_threads, stored, monkeypatch):
+    def work(execute, pay_during_statement):
+        pay_during_statement().result()
+        execute(ORDER.text)
+
+    monkeypatch.setattr(_steps, "_BUSY_WAIT", 0)
+    run_in_threads(work)
+    assert stored() == BOTH
+
+
+def test_a_rollback_does_not_overtake_the_step_of_another_thread(run_in_threads, stored, monkeypatch):
+    def work(execute, pay_during_statement):
+        execute("SAVEPOINT s")
+        payment = pay_during_statement()
+        execute("ROLLBACK TO s")
+        payment.result()
+
+    async def await_connection_slowly(counter, original=_steps.StepCounter._await_connection):
+        await original(counter)
+        threading.Event().wait(0.2)  # the step's thread loses the processor
+
+    monkeypatch.setattr(_steps.StepCounter, "_await_connection", await_connection_slowly)
+    with pytest.raises(UsageError, match=r"^STEP_ROLLED_BACK"):
+        run_in_threads(work)
     assert stored() == NOTHING

@@ -22,7 +22,7 @@ _COUNT = (
     f"SELECT set_config('{_SETTING}', "
     f"(coalesce(nullif(current_setting('{_SETTING}', true), ''), '0')::int + 1)::text, true)"
 )
-# Another thread's statement ends by itself. A stream or a COPY may be waiting for this very step.
+# A stream or a COPY may be waiting for this very step. A statement of the ORM ends by itself, so it has no limit.
 _BUSY_WAIT = 1.0
 _BUSY_POLL = 0.002
 _GUIDE = "(see docs/guides/own-branches.md#savepoints)"
@@ -74,6 +74,7 @@ class StepCounter:
         self._thread_lock: Any = nullcontext() if is_async else threading.Lock()
         self._task_lock: Any = asyncio.Lock() if is_async else nullcontext()
         self._is_closed = False
+        self._counting: set[threading.Event] = set()  # one for each step that waits for its count
 
     def begin(self) -> Step:
         self._steps.append(step := Step())
@@ -81,6 +82,7 @@ class StepCounter:
 
     async def count(self, step: Step) -> None:
         """Precede the step's request. A failure is only noted, because the step may turn out to be a read."""
+        self._counting.add(counted := threading.Event())
         try:
             async with self._task_lock:
                 with self._thread_lock:
@@ -90,6 +92,14 @@ class StepCounter:
                     self._surviving.append(step)
         except Exception as error:
             step.failure = error
+        finally:
+            self._counting.discard(counted)
+            counted.set()
+
+    def yield_to_steps(self) -> None:
+        """Precede a synchronous statement. It may be a rollback, which must not overtake the step of another thread."""
+        for counted in self._counting.copy():
+            counted.wait()
 
     def note_savepoint(self, savepoint: Hashable) -> None:
         """Note a savepoint that the database may learn of only later, or never."""
