@@ -52,11 +52,6 @@ type Registration struct {
 	// waits for the work of other services. A Participant sets the field.
 	OwnWatermark bool `json:"own_watermark,omitempty"`
 
-	// RequireOutcome affects only coordinators of 0.14.0 and earlier.
-	//
-	// Deprecated: A commit or rollback always counts only if its response states the outcome.
-	RequireOutcome bool `json:"require_outcome,omitempty"`
-
 	// Operations declares the service's operations by the "op" of their payloads, so that the coordinator
 	// derives their lock keys.
 	Operations map[string]Declaration `json:"operations,omitempty"`

@@ -67,8 +67,6 @@ type servicePutCmd struct {
 
 	OwnWatermark bool `help:"The service applies forgotten_below only to its own records, so that need not wait for other services."`
 
-	RequireOutcome bool `hidden:""` // only stored: see txn.Service
-
 	actionFlags
 }
 
@@ -117,7 +115,7 @@ func (c *servicePutCmd) Run(ctx context.Context, std *streams) error {
 		},
 		Capabilities: c.Capability, Resources: c.Resource, Isolation: c.Isolation, RequireKeys: c.RequireKeys,
 		LockPartitions: c.LockPartitions, LockPartitionDepth: c.LockPartitionDepth,
-		Instance: c.Instance, Exclusive: c.Exclusive, Zone: c.Zone, OwnWatermark: c.OwnWatermark, RequireOutcome: c.RequireOutcome,
+		Instance: c.Instance, Exclusive: c.Exclusive, Zone: c.Zone, OwnWatermark: c.OwnWatermark,
 		Limits: rest.ServiceLimits{
 			PrepareTimeout: rest.NonZero(c.PrepareTimeout),
 			FinishTimeout:  rest.NonZero(c.FinishTimeout),

@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -32,13 +31,10 @@ func TestCommitStallsUntilItsResponseStatesTheOutcome(t *testing.T) {
 	o.awaits(id, "(calling "+h.URL+"/typo)")
 	o.says(put+"/prepare", exitOK, "WARNING http.commit is the same URL")
 	o.awaits(id, "status 200 without {")
-	if text := o.says(put+"/commit --require-outcome", exitOK); strings.Contains(text, "WARNING") {
+	if text := o.says(put+"/commit", exitOK); strings.Contains(text, "WARNING") {
 		t.Errorf("a correct registration gets a warning: %s", text)
 	}
 	o.awaits(id, "STATE committed")
-	if stored := testkit.Get(t, url+"/v1/services/a"); !strings.Contains(stored, `"require_outcome":true`) {
-		t.Errorf("a leader of 0.14.0 would not find require_outcome: %s", stored)
-	}
 }
 
 func TestRefundThatFailsWithA200IsRetried(t *testing.T) {

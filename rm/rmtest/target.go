@@ -86,17 +86,6 @@ func Run(t *testing.T, target Target) {
 	run(t, s, s.BranchCases(), target.Key)
 }
 
-// Cases returns the names of the cases that Run would run for a target.
-func Cases(target Target) []string {
-	var names []string
-	for _, c := range target.suite().BranchCases() {
-		if c.Skip == "" {
-			names = append(names, c.Name)
-		}
-	}
-	return names
-}
-
 func (t *Target) suite() *contract.Suite {
 	return contract.New(&contract.Target{
 		Service: t.Service, BaseURL: t.BaseURL, Client: t.Client, Cluster: t.Cluster, Key: t.Key,

@@ -5579,9 +5579,6 @@ type PutServiceRequest struct {
 	// The instance applies forgotten_below only to the records of this service. Once all instances
 	// do, that watermark no longer waits for other services.
 	OwnWatermark bool `protobuf:"varint,16,opt,name=own_watermark,proto3" json:"own_watermark,omitempty"`
-	// Affects only leaders of 0.14.0 and earlier. A commit or rollback always counts only if its
-	// response states the outcome, as in {"outcome":"committed"}.
-	RequireOutcome bool `protobuf:"varint,17,opt,name=require_outcome,proto3" json:"require_outcome,omitempty"`
 	// How many leading segments of a key select its partition: 1, or 2 together with lock_partitions.
 	// A shorter key is locked in every partition. Absent: the stored value, or 1 for a new service.
 	LockPartitionDepth uint32 `protobuf:"varint,18,opt,name=lock_partition_depth,proto3" json:"lock_partition_depth,omitempty"`
@@ -5727,13 +5724,6 @@ func (x *PutServiceRequest) GetZone() string {
 func (x *PutServiceRequest) GetOwnWatermark() bool {
 	if x != nil {
 		return x.OwnWatermark
-	}
-	return false
-}
-
-func (x *PutServiceRequest) GetRequireOutcome() bool {
-	if x != nil {
-		return x.RequireOutcome
 	}
 	return false
 }
@@ -6274,8 +6264,6 @@ type Service struct {
 	Zone string `protobuf:"bytes,24,opt,name=zone,proto3" json:"zone,omitempty"`
 	// All its instances have registered with own_watermark.
 	OwnWatermark bool `protobuf:"varint,25,opt,name=own_watermark,proto3" json:"own_watermark,omitempty"`
-	// The nameless instance, or else the latest, has registered with require_outcome.
-	RequireOutcome bool `protobuf:"varint,26,opt,name=require_outcome,proto3" json:"require_outcome,omitempty"`
 	// Likely mistakes in the registration. Only PutService and GetService set it.
 	Warnings []string `protobuf:"bytes,27,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// How many leading segments of a key select its partition.
@@ -6489,13 +6477,6 @@ func (x *Service) GetOwnWatermark() bool {
 	return false
 }
 
-func (x *Service) GetRequireOutcome() bool {
-	if x != nil {
-		return x.RequireOutcome
-	}
-	return false
-}
-
 func (x *Service) GetWarnings() []string {
 	if x != nil {
 		return x.Warnings
@@ -6532,11 +6513,9 @@ type Instance struct {
 	// The same for agents that run the same statements. Absent: it has not reported an operations file.
 	StatementsDigest string `protobuf:"bytes,9,opt,name=statements_digest,proto3" json:"statements_digest,omitempty"`
 	// Why it cannot load its operations file. It keeps the previous contents.
-	FileError string `protobuf:"bytes,10,opt,name=file_error,proto3" json:"file_error,omitempty"`
-	// It has registered with require_outcome.
-	RequireOutcome bool `protobuf:"varint,11,opt,name=require_outcome,proto3" json:"require_outcome,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	FileError     string `protobuf:"bytes,10,opt,name=file_error,proto3" json:"file_error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Instance) Reset() {
@@ -6637,13 +6616,6 @@ func (x *Instance) GetFileError() string {
 		return x.FileError
 	}
 	return ""
-}
-
-func (x *Instance) GetRequireOutcome() bool {
-	if x != nil {
-		return x.RequireOutcome
-	}
-	return false
 }
 
 // How an instance has responded to the coordinator's calls.
@@ -9734,7 +9706,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\bLockWait\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\tR\x04mode\x12\x10\n" +
-	"\x03for\x18\x03 \x03(\tR\x03for\"\xa1\a\n" +
+	"\x03for\x18\x03 \x03(\tR\x03for\"\x8e\a\n" +
 	"\x11PutServiceRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
 	"\x04http\x18\x02 \x01(\v2\x18.assent.v1.HttpEndpointsR\x04http\x12\x1c\n" +
@@ -9754,15 +9726,14 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"operations\x12\x16\n" +
 	"\x06broker\x18\x0e \x01(\tR\x06broker\x12\x12\n" +
 	"\x04zone\x18\x0f \x01(\tR\x04zone\x12$\n" +
-	"\rown_watermark\x18\x10 \x01(\bR\rown_watermark\x12(\n" +
-	"\x0frequire_outcome\x18\x11 \x01(\bR\x0frequire_outcome\x122\n" +
+	"\rown_watermark\x18\x10 \x01(\bR\rown_watermark\x122\n" +
 	"\x14lock_partition_depth\x18\x12 \x01(\rR\x14lock_partition_depth\x1aM\n" +
 	"\fActionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12'\n" +
 	"\x05value\x18\x02 \x01(\v2\x11.assent.v1.ActionR\x05value:\x028\x01\x1aU\n" +
 	"\x0fOperationsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12,\n" +
-	"\x05value\x18\x02 \x01(\v2\x16.assent.v1.DeclarationR\x05value:\x028\x01\"\xab\x01\n" +
+	"\x05value\x18\x02 \x01(\v2\x16.assent.v1.DeclarationR\x05value:\x028\x01J\x04\b\x11\x10\x12R\x0frequire_outcome\"\xab\x01\n" +
 	"\vDeclaration\x12:\n" +
 	"\x06params\x18\x01 \x03(\v2\".assent.v1.Declaration.ParamsEntryR\x06params\x12%\n" +
 	"\x05locks\x18\x02 \x03(\v2\x0f.assent.v1.LockR\x05locks\x1a9\n" +
@@ -9810,7 +9781,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x0fprepare_timeout\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x0fprepare_timeout\x12A\n" +
 	"\x0efinish_timeout\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x0efinish_timeout\x12/\n" +
 	"\x10calls_per_second\x18\x04 \x01(\x01H\x00R\x10calls_per_second\x88\x01\x01B\x13\n" +
-	"\x11_calls_per_second\"\xf7\n" +
+	"\x11_calls_per_second\"\xe4\n" +
 	"\n" +
 	"\aService\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
@@ -9844,8 +9815,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x14unchanged_operations\x18\x16 \x03(\tR\x14unchanged_operations\x12\x16\n" +
 	"\x06broker\x18\x17 \x01(\tR\x06broker\x12\x12\n" +
 	"\x04zone\x18\x18 \x01(\tR\x04zone\x12$\n" +
-	"\rown_watermark\x18\x19 \x01(\bR\rown_watermark\x12(\n" +
-	"\x0frequire_outcome\x18\x1a \x01(\bR\x0frequire_outcome\x12\x1a\n" +
+	"\rown_watermark\x18\x19 \x01(\bR\rown_watermark\x12\x1a\n" +
 	"\bwarnings\x18\x1b \x03(\tR\bwarnings\x122\n" +
 	"\x14lock_partition_depth\x18\x1c \x01(\rR\x14lock_partition_depth\x1aM\n" +
 	"\fActionsEntry\x12\x10\n" +
@@ -9853,7 +9823,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\v2\x11.assent.v1.ActionR\x05value:\x028\x01\x1aU\n" +
 	"\x0fOperationsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12,\n" +
-	"\x05value\x18\x02 \x01(\v2\x16.assent.v1.DeclarationR\x05value:\x028\x01\"\xab\x03\n" +
+	"\x05value\x18\x02 \x01(\v2\x16.assent.v1.DeclarationR\x05value:\x028\x01J\x04\b\x1a\x10\x1bR\x0frequire_outcome\"\x98\x03\n" +
 	"\bInstance\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12:\n" +
@@ -9873,8 +9843,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\n" +
 	"file_error\x18\n" +
 	" \x01(\tR\n" +
-	"file_error\x12(\n" +
-	"\x0frequire_outcome\x18\v \x01(\bR\x0frequire_outcome\"r\n" +
+	"file_errorJ\x04\b\v\x10\fR\x0frequire_outcome\"r\n" +
 	"\x0eInstanceHealth\x12@\n" +
 	"\rfailing_since\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\rfailing_since\x12\x1e\n" +
 	"\n" +

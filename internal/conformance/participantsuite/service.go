@@ -197,7 +197,7 @@ func (f *casesFile) target(baseURL string) (*contract.Target, error) {
 	if err := f.addGRPC(t); err != nil {
 		return nil, err
 	}
-	serviceFeatures := []string{"status", "one_phase", "in_doubt", "execute", "require_outcome", "results"}
+	serviceFeatures := []string{"status", "one_phase", "in_doubt", "execute", "results"}
 	return t, applyFeatures(t, f.Features, slices.Concat(serviceFeatures, programFeatures))
 }
 

@@ -113,7 +113,7 @@ func TestRulesAreDocumented(t *testing.T) {
 
 func TestAcknowledgmentWithoutItsOutcomeFails(t *testing.T) {
 	bare := func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, `{"vote":"yes"}`) }
-	for _, more := range []string{"", "identity: abc", "features: [require_outcome]"} {
+	for _, more := range []string{"", "identity: abc"} {
 		if text := summarizeService(t, bare, "^rollback applies nothing", more); !strings.Contains(text, "1 failed") {
 			t.Errorf("%q: %s", more, text)
 		}

@@ -22,7 +22,7 @@ func TestChangeOfAddressMovesEveryURL(t *testing.T) {
 	old, moved := porttest.NewServer(t, http.HandlerFunc(gone)), porttest.NewServer(t, http.HandlerFunc(gone))
 	defer old.Close()
 	defer moved.Close()
-	spec := wire.ServiceSpec{Name: "bank", RequireOutcome: true, Actions: []wire.Action{{Name: "send"}}}
+	spec := wire.ServiceSpec{Name: "bank", OwnWatermark: true, Actions: []wire.Action{{Name: "send"}}}
 	path := func(i int) string { return fmt.Sprintf("/call/%d?v=1", i) }
 	for i, u := range spec.URLs() {
 		*u = old.URL + path(i)
@@ -31,7 +31,7 @@ func TestChangeOfAddressMovesEveryURL(t *testing.T) {
 	testkit.NoError(t, err)
 	r := w.request("address?service=bank", url.Values{"reason": {"moved"}, old.URL: {moved.URL}})
 	s, err := w.Service(t.Context(), "bank")
-	if err != nil || r.status != http.StatusSeeOther || !s.RequireOutcome {
+	if err != nil || r.status != http.StatusSeeOther || !s.OwnWatermark {
 		t.Fatalf("%+v, %v after status %d", s.ServiceSpec, err, r.status)
 	}
 	for i, u := range s.URLs() {

@@ -48,7 +48,7 @@ func describeInstances(out *wire.Service, v *txn.Service) {
 			Updated:    unixMs(instance.UpdatedMs),
 			Operations: names,
 		}
-		shown.Zone, shown.RequireOutcome = instance.Zone, instance.RequireOutcome
+		shown.Zone = instance.Zone
 		if shown.Address == "" && len(instance.Actions) > 0 {
 			shown.Address = instance.Actions[0].DoURL
 		}

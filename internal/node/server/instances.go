@@ -78,7 +78,7 @@ func instancesJSON(list []wire.Instance) (out []rest.Instance) {
 		out = append(out, rest.Instance{
 			Name: v.Name, Address: v.Address, UpdatedAt: rest.TimeOf(v.Updated),
 			RenewedAt: rest.TimeOf(v.Renewed), Operations: v.Operations, Outdated: v.Outdated,
-			Zone: v.Zone, StatementsDigest: v.StatementsDigest, FileError: v.FileError, RequireOutcome: v.RequireOutcome,
+			Zone: v.Zone, StatementsDigest: v.StatementsDigest, FileError: v.FileError,
 			Health: rest.InstanceHealth{FailingSince: rest.TimeOf(v.Health.FailingSince), LastError: v.Health.LastError},
 		})
 	}
@@ -90,7 +90,7 @@ func instancesProto(list []wire.Instance) (out []*assentv1.Instance) {
 		out = append(out, &assentv1.Instance{
 			Name: v.Name, Address: v.Address, UpdatedAt: timestamp(v.Updated),
 			RenewedAt: timestamp(v.Renewed), Operations: v.Operations, Outdated: v.Outdated,
-			Zone: v.Zone, StatementsDigest: utf8Only(v.StatementsDigest), FileError: utf8Only(v.FileError), RequireOutcome: v.RequireOutcome,
+			Zone: v.Zone, StatementsDigest: utf8Only(v.StatementsDigest), FileError: utf8Only(v.FileError),
 			Health: &assentv1.InstanceHealth{FailingSince: timestamp(v.Health.FailingSince), LastError: utf8Only(v.Health.LastError)},
 		})
 	}

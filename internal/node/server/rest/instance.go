@@ -13,7 +13,6 @@ type Instance struct {
 
 	StatementsDigest string `json:"statements_digest,omitzero"`
 	FileError        string `json:"file_error,omitzero"`
-	RequireOutcome   bool   `json:"require_outcome,omitzero"`
 }
 
 // InstanceHealth describes how an instance has been responding.
