@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/driver"
@@ -88,71 +87,15 @@ func (c *Cluster) keyReports(r *running, shard uint32) (longest time.Duration, c
 // refillKeys copies the idempotency keys that this node lacks from other members. It does not wait for the copying of
 // records, because keys take a tenth of the space, and the node accepts no new key without them.
 func (c *Cluster) refillKeys() {
-	f := c.newRefiller()
-	for f.store != nil && (f.keysRound() && c.ctx.Err() == nil || c.pause(refillEvery)) {
-	}
-}
-
-// keysRound is like round. It copies at most one key file for each shard.
-func (f *refiller) keysRound() (progress bool) {
-	gaps, due := f.dueGaps(f.store.MissingKeys)
-	if !due {
-		return false
-	}
-	members := f.others(f.r)
-	inventories := f.inventories(f.r, members)
-	for shard := range f.r.driver.Shards() {
-		var lost []history.Range
-		var from string
-		var wanted history.Range
-		for _, gap := range gaps[shard] {
-			member, part := keySource(inventories, shard, gap)
-			switch {
-			case member != "":
-				from, wanted = member, part
-			case slices.Contains(f.lost[shard], gap) || !f.mayArrive(members, inventories, shard, gap):
-				lost = append(lost, gap)
-			}
-		}
-		if !slices.Equal(lost, f.lost[shard]) {
-			f.lost[shard] = lost
-			f.store.SetLostKeys(shard, lost)
-		}
-		switch {
-		case from == "":
-		case !f.store.TakesKeys():
-			f.stalled = time.Now()
-		default:
-			progress = f.fetchKeys(from, shard, wanted) || progress
-		}
-	}
-	if progress {
-		f.stalled = time.Time{}
-	}
-	return progress
-}
-
-// keySource is like newestSource, for keys. A member that has dropped the keys is the last resort: its key file says
-// only that they were dropped. A member of the previous release lists no keys, but has those of its records.
-func keySource(inventories map[string][]history.Inventory, shard uint32, gap history.Range) (member string, part history.Range) {
-	for _, ranges := range []func(*history.Inventory) []history.Range{
-		func(h *history.Inventory) []history.Range { return h.Keys },
-		func(h *history.Inventory) []history.Range { return h.Stored },
-		func(h *history.Inventory) []history.Range { return h.DroppedKeys },
-	} {
-		for m, list := range inventories { // order does not matter: it spreads the load over equal members
-			if int(shard) >= len(list) {
-				continue
-			}
-			if r, ok := history.NewestOf(ranges(&list[shard]), gap); ok && r.Last > part.Last {
-				member, part = m, r
-			}
-		}
-		if member != "" {
-			break
-		}
-	}
-	return member, part
+	c.refill(&refillKind{
+		missing: (*history.Store).MissingKeys, setLost: (*history.Store).SetLostKeys, hasRoom: (*history.Store).TakesKeys,
+		// A member that has dropped the keys is the last resort: its key file says only that they were dropped.
+		offers: []inventoryList{
+			func(h *history.Inventory) []history.Range { return h.Keys },
+			func(h *history.Inventory) []history.Range { return h.DroppedKeys },
+		},
+		fetch: (*refiller).fetchKeys,
+	})
 }
 
 // fetchKeys copies a key file from a member, and reports whether it got one.

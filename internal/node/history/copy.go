@@ -129,10 +129,7 @@ func (s *Store) Missing(shard uint32) (missing []Range) {
 	return missing[max(len(missing)-maxRanges, 0):]
 }
 
-// Newest returns the newest of the wanted records that the inventory has, as one range.
-func (h *Inventory) Newest(wanted Range) (Range, bool) { return NewestOf(h.Stored, wanted) }
-
-// NewestOf is like Inventory.Newest, for any sorted list.
+// NewestOf returns the newest of the wanted records that a sorted list has, as one range.
 func NewestOf(list []Range, wanted Range) (Range, bool) {
 	for _, r := range slices.Backward(list) {
 		if r.First <= wanted.Last && wanted.First <= r.Last {

@@ -170,7 +170,7 @@ func (f *fixture) bytesOnDisk() (total uint64) {
 func (f *fixture) fillFrom(other *fixture) {
 	f.t.Helper()
 	for _, gap := range slices.Backward(f.Inventories()[0].Missing) {
-		for wanted, ok := other.Inventories()[0].Newest(gap); ok && wanted.First <= wanted.Last; {
+		for wanted, ok := NewestOf(other.Inventories()[0].Stored, gap); ok && wanted.First <= wanted.Last; {
 			records, err := other.Read(f.t.Context(), 0, wanted)
 			testkit.NoError(f.t, errors.Join(err, f.Fill(0, wanted.First, records)))
 			wanted.First += uint64(len(records))
