@@ -24,12 +24,6 @@ var usedElsewhere = []string{
 	"ASSENT_BIN", "ASSENT_FAILPOINT", "ASSENT_HASH_CHECK_US", "ASSENT_CLOCK_AHEAD", "ASSENT_MUTANT",
 }
 
-// removedVariables set flags of the previous release. The parser rejects those flags, but would not see their variables.
-var removedVariables = []struct{ name, why string }{
-	{"ASSENT_NO_ONE_PHASE_MESSAGES", "one database with messages always commits in one phase"},
-	{"ASSENT_NO_IDEMPOTENCY_HEADER", "the Idempotency-Key header applies to every submission without a key or an id"},
-}
-
 // kubernetes matches the variables that Kubernetes sets in every container for a Service whose name begins
 // with "assent".
 var kubernetes = regexp.MustCompile(`^ASSENT_(\w+_)?(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?)$`)

@@ -302,7 +302,7 @@ var faults = []fault{
 		r.Run = append([]step{{Lock: locks[:1]}, {Lock: locks[1:]}}, r.Run[1:]...)
 	}},
 	{
-		name: "does not name branches", fails: `^named: (a transaction takes|a retry names|a begin that|an old node|a rejected begin)`,
+		name: "does not name branches", fails: `^named: (a transaction takes|a retry names|a begin that|a rejected begin)`,
 		request: func(_ context.Context, _ *sql.DB, r *request) { r.Own.Named = false },
 	},
 	{name: "numbers its steps from 1 after a named branch", fails: `^named: later steps`, exchange: func(x *exchange) {

@@ -112,19 +112,6 @@ var namedCases = []clientCase{
 		}
 		s.judge(got)
 	}},
-	{name: "named: an old node gets no fallback", doc: namedDoc, needs: names, run: func(s *scene) {
-		s.inject(func(x *exchange) *reply {
-			if x.kind == beginRequest && strings.Contains(x.body, `"operations"`) {
-				return x.reject(http.StatusBadRequest, "UNKNOWN_FIELD", "field", "operations")
-			}
-			return x.forward()
-		})
-		got := s.play(named(s.own("add")), rejected)
-		equal(s, "the reason", got.Reason, "UNKNOWN_FIELD")
-		if !strings.Contains(got.Message, "upgrade") {
-			s.Fatalf("the message is %q; want it to say to upgrade the nodes", got.Message)
-		}
-	}},
 	{name: "named: a response without a ticket is not committed", doc: namedDoc, needs: names, run: func(s *scene) {
 		s.inject(once(beginRequest, func(x *exchange) *reply {
 			return x.forward().edit(func(t map[string]any) { delete(t, "tickets") })

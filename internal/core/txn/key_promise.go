@@ -77,6 +77,12 @@ func (s *State) KeyPromise() KeyPromise {
 	return p
 }
 
+// MayHaveKeysBeforePromise reports whether the shard may have an idempotency key from below LevelKeyPromise. A restore can
+// have moved such a key here from another shard.
+func (s *State) MayHaveKeysBeforePromise() bool {
+	return s.level < LevelKeyPromise || s.keyPromise.GraceEndsMs != 0 || s.incarnation > 1
+}
+
 // noteKeyUse records that a transaction has begun with an idempotency key.
 func (s *State) noteKeyUse() {
 	if !s.keysUsed && s.level >= LevelKeyPromise {

@@ -85,14 +85,6 @@ func TestBeginWithAStepSurvivesItsLeader(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for home := range uint32(2) {
-		probe := namingBegin(home, 2)
-		w.await("the shard supports a step in a begin", func() bool {
-			_, err := begin(probe)
-			return code(err) != reason.UpgradePending
-		})
-		rollBack(probe.ID)
-	}
 	holder := namingBegin(0, 2)
 	held, err := begin(holder)
 	if err := checkTickets(held, err); err != nil {
@@ -115,24 +107,5 @@ func TestBeginWithAStepSurvivesItsLeader(t *testing.T) {
 	rollBack(holder.ID)
 	if err := <-granted; err != nil {
 		t.Fatal(err)
-	}
-}
-
-// A leader of the previous release would ignore the step of a begin, so it must not get the request at all.
-func TestBeginWithAStepIsNotForwardedToAnOldLeader(t *testing.T) {
-	t.Parallel()
-	w := newCalmWorld(t, 1)
-	for _, name := range []string{"n1", "n2", "n3"} {
-		w.add(name).lacks = []string{"begin-step"}
-	}
-	w.startAll()
-	b := namingBegin(0, 1)
-	w.await("a follower's request is rejected", func() bool {
-		_, err := w.other(w.leader(0)).Begin(t.Context(), b)
-		return code(err) == reason.UpgradePending
-	})
-	_, err := repeated(t, func(ctx context.Context) (wire.Transaction, error) { return w.leader(0).Transaction(ctx, b.ID) })
-	if code(err) != reason.NotFound {
-		t.Errorf("the lookup returns %v, want that the transaction has not begun", err)
 	}
 }

@@ -33,7 +33,6 @@ func newKeyWorld(t *testing.T, names ...string) *keyWorld {
 	}
 	w.startAll()
 	w.serve(w.members[0], "bank-a", "bank-b")
-	w.await("the promise has begun", func() bool { return w.leader(0).Driver.Level() >= txn.LevelKeyPromise })
 	return w
 }
 

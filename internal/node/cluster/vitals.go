@@ -35,7 +35,7 @@ func (c *Cluster) Vitals(ctx context.Context) ([]wire.Vitals, error) {
 		if c.reachable(m) {
 			all.Go(func() {
 				if answer, err := vitalsCall.send(ctx, c, m, 0, true); err == nil {
-					list[i] = answer.vitals()
+					list[i] = answer
 				}
 			})
 		}
@@ -44,9 +44,8 @@ func (c *Cluster) Vitals(ctx context.Context) ([]wire.Vitals, error) {
 	return list, nil
 }
 
-func (c *Cluster) doVitals(context.Context, *driver.Driver, bool) (vitalsAnswer, error) {
-	v, err := c.OwnVitals()
-	return newVitalsAnswer(&v), err
+func (c *Cluster) doVitals(context.Context, *driver.Driver, bool) (wire.Vitals, error) {
+	return c.OwnVitals()
 }
 
 // OwnVitals returns the health of this node.

@@ -10,39 +10,61 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// rejectDerived returns nil if a submission with a derived key (see shard.KeyLookup.Derived) must be sent to its shard.
-// From txn.LevelHeaderKeys on, it returns NOT_FOUND if the key is free, and IDEMPOTENCY_KEY_IN_USE if it may have a
-// holder. That needs no round through the log, because even a deposed leader knows every holder that the key can have.
-func (d *Driver) rejectDerived(ctx context.Context, id txnid.ID, lookup shard.KeyLookup) *reason.Error {
-	var replayOnly, free bool
-	if err := d.home(id).run(ctx, func(sh *shard.Shard) {
-		replayOnly = sh.Leading() && sh.State().Level() >= txn.LevelHeaderKeys && sh.State().Get(id) == nil
-		free = replayOnly && sh.KeyIsFree(id, wire.CallerOf(ctx).Name, lookup)
+// Releases up to 0.14.0 derived a key from the Idempotency-Key header (wire.Submission.DerivedKey). No transaction begins
+// with such a key after the LEVEL record of txn.LevelHeaderKeys. So every replica that has applied that record knows all
+// holders that a derived key can have, and a lookup needs no round through the log.
+
+// detailNoDerivedKeys marks the NOT_FOUND of a shard that has never had a derived key.
+const detailNoDerivedKeys = "no_derived_keys"
+
+// DerivedKeyUnused returns the response to a submission whose derived key is free.
+func DerivedKeyUnused() *reason.Error {
+	return reason.New(reason.NotFound, "submit with the header as the key", "no write holds the derived idempotency key")
+}
+
+// RulesOutDerivedKeys reports whether err, the response to a submission with a derived key, shows that all derived keys of
+// its shard are free for good.
+func RulesOutDerivedKeys(err error) bool {
+	return err != nil && wire.ReasonOf(err).Details[detailNoDerivedKeys] != ""
+}
+
+// rejectDerived takes the place of a submission with a derived key, at the leader. It returns NOT_FOUND if the key is free,
+// and IDEMPOTENCY_KEY_IN_USE if the key may have a holder.
+func (d *Driver) rejectDerived(ctx context.Context, id txnid.ID, lookup shard.KeyLookup) (rejected *reason.Error) {
+	r := d.home(id)
+	if err := r.run(ctx, func(sh *shard.Shard) {
+		switch {
+		case !sh.Leading():
+			rejected = shard.NotLeader(r.idx)
+		case !sh.KeyIsFree(id, wire.CallerOf(ctx).Name, lookup):
+			rejected = reason.New(reason.IdempotencyKeyInUse, "retry the same request", "another transaction may have this idempotency key")
+		default:
+			rejected = DerivedKeyUnused()
+			if !sh.State().MayHaveKeysBeforePromise() {
+				rejected.Details = map[string]string{detailNoDerivedKeys: "true"}
+			}
+		}
 	}); err != nil {
 		return asReason(err)
 	}
-	switch {
-	case free:
-		return derivedKeyUnused()
-	case replayOnly:
-		return reason.New(reason.IdempotencyKeyInUse, "retry the same request", "another transaction may have this idempotency key")
-	}
-	return nil
+	return rejected
 }
 
-// rejectDerivedRead returns NOT_FOUND in place of the replay of a read, once the header applies. The submission must run
-// again, and may write this time.
-func (d *Driver) rejectDerivedRead(ctx context.Context, id txnid.ID) *reason.Error {
-	var level uint32
-	if err := d.home(id).run(ctx, func(sh *shard.Shard) { level = sh.State().Level() }); err != nil {
-		return asReason(err)
+// DerivedKeyIsFree reports whether this node's replica, which need not lead, shows that a submission's derived key is
+// free. It demands what a leader demands of a new key. If the result is false, only the leader can tell.
+func (d *Driver) DerivedKeyIsFree(ctx context.Context, s *wire.Submission) (free bool) {
+	id, err := parseID(s.ID)
+	if err != nil || d.cfg.History == nil {
+		return false
 	}
-	if level < txn.LevelHeaderKeys {
-		return nil
+	found, findErr := d.findKey(ctx, &keyedRequest{id: id, key: s.IdempotencyKey, shared: s.SharedKey})
+	if findErr != nil || found.Holder != nil || found.Blocked.Why != "" {
+		return false
 	}
-	return derivedKeyUnused()
-}
-
-func derivedKeyUnused() *reason.Error {
-	return reason.New(reason.NotFound, "submit with the header as the key", "no write holds the derived idempotency key")
+	_ = d.home(id).run(ctx, func(sh *shard.Shard) { // after an error, free stays false
+		st := sh.State()
+		free = st.Level() >= txn.LevelHeaderKeys && st.KeyHolder(wire.CallerOf(ctx).Name, s.IdempotencyKey) == nil &&
+			st.LastForgotten() <= found.Through // otherwise a holder may be on its way to the archive
+	})
+	return free
 }

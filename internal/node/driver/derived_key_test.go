@@ -35,10 +35,8 @@ func TestDerivedKeyOnlyReplays(t *testing.T) {
 	stored.Operations = read.Operations
 	s.submit(stored)
 
-	for _, id := range []string{"", first.ID} { // a node repeats a forwarded request with the same id
-		if got := s.submit(derived(id, orderKey)); got.ID != first.ID || !got.Replayed {
-			t.Errorf("with the id %q: got %+v, want a replay of %s", id, got, first.ID)
-		}
+	if got := s.submit(derived("", orderKey)); got.ID != first.ID || !got.Replayed {
+		t.Errorf("got %+v, want a replay of %s", got, first.ID)
 	}
 	_, err := s.driver.Submit(t.Context(), derived("", "order/4712"))
 	wantCode(t, err, reason.NotFound)

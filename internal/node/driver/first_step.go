@@ -16,7 +16,7 @@ func (d *Driver) openWithStep(ctx context.Context, c txn.Open, s *wire.Step, loo
 	return d.withRegistry(ctx, s.Services, func(reg *registry) (wire.Transaction, *reason.Error) {
 		ev := d.openEvent(&c, lookup)
 		ev.HasStep = true
-		if plan, refused := d.planner(reg, c.ID).step(c.ID, s); refused == nil {
+		if plan, refused := d.planner(reg).step(c.ID, s); refused == nil {
 			planned := c
 			planned.Step = plan.record
 			planned.Step.Digest = c.Digest

@@ -26,13 +26,12 @@ import (
 
 // messageOrdering completes the actions of one request, in the order of their operations.
 type messageOrdering struct {
-	level   uint32       // of the transaction's home shard
 	delayed map[int]bool // the operations that have a delay, or come after one that has
 }
 
 // apply derives the order keys of operation i unless it states one, and lets it be part of runs. a is its action, or nil.
 func (o *messageOrdering) apply(i int, op *wire.Operation, a *txn.Action, v *txn.Service) {
-	if a == nil || a.Kind != txn.Retriable || o.level < txn.LevelRuns {
+	if a == nil || a.Kind != txn.Retriable {
 		return
 	}
 	if op.Delay != 0 || slices.ContainsFunc(op.After, func(j uint32) bool { return o.delayed[int(j)] }) {

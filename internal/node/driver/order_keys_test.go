@@ -55,7 +55,7 @@ func FuzzDerivedKeysAreValidExplicitKeys(f *testing.F) {
 	})
 }
 
-func kafkaPlanner(level uint32) *planner {
+func kafkaPlanner() *planner {
 	reg := &registry{}
 	for _, v := range []*txn.Service{
 		{Name: "events", Actions: []txn.ServiceAction{{Name: "publish", OrderBy: wire.OrderByKafkaKey, RunURL: "http://run"}}},
@@ -63,7 +63,7 @@ func kafkaPlanner(level uint32) *planner {
 	} {
 		reg.byName.Set(v.Name, &registryEntry{service: v, offered: v, declarations: func() *declarations { return compileDeclarations(v) }})
 	}
-	return &planner{reg: reg, shards: 1, level: level, undeclared: func(string, operationRef) {}}
+	return &planner{reg: reg, shards: 1, undeclared: func(string, operationRef) {}}
 }
 
 func keyedRecords(keys ...string) wire.Operation {
@@ -79,8 +79,8 @@ func TestPlannerDerivesOrderKeys(t *testing.T) {
 	for _, op := range ops {
 		step.Operations = append(step.Operations, wire.StepOperation{Operation: op})
 	}
-	b, err := kafkaPlanner(txn.LevelRuns).begin(NewID(), &wire.Submission{Operations: ops})
-	plan, stepErr := kafkaPlanner(txn.LevelRuns).step(NewID(), step)
+	b, err := kafkaPlanner().begin(NewID(), &wire.Submission{Operations: ops})
+	plan, stepErr := kafkaPlanner().step(NewID(), step)
 	if err != nil || stepErr != nil {
 		t.Fatal(err, stepErr)
 	}
@@ -94,7 +94,7 @@ func TestPlannerDerivesOrderKeys(t *testing.T) {
 }
 
 func TestDerivedKeyKeepsOnePhaseAndOrdersLater(t *testing.T) {
-	p := kafkaPlanner(txn.LevelRuns)
+	p := kafkaPlanner()
 	write := wire.Operation{Service: "db", Payload: []byte("1")}
 	if b, err := p.begin(NewID(), &wire.Submission{Operations: []wire.Operation{write, keyedRecords("a")}}); err != nil || !b.OnePhase {
 		t.Errorf("with a write: got %+v, %v", b, err)

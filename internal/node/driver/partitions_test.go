@@ -1,7 +1,6 @@
 package driver
 
 import (
-	"errors"
 	"strconv"
 	"testing"
 
@@ -48,15 +47,5 @@ func TestCopiesOfShortKeysCountTowardTheLimit(t *testing.T) {
 		if _, err := p.normalize(needs[1:]); err != nil {
 			t.Errorf("depth %d, one key fewer: %v", depth, err)
 		}
-	}
-}
-
-// The node that receives a registration must reject it, because a leader of the previous release ignores the field.
-func TestPartitionDepthWaitsForItsLevel(t *testing.T) {
-	d := &Driver{}
-	d.members.Store(&members{level: txn.LevelPartitionDepth - 1})
-	spec := wire.ServiceSpec{Name: "bank", LockPartitions: 6, LockPartitionDepth: 2}
-	if err := d.CheckRegistration(t.Context(), Lists{}, spec); !errors.Is(err, &reason.Error{Code: reason.UpgradePending}) {
-		t.Errorf("got %v, want UPGRADE_PENDING", err)
 	}
 }

@@ -182,7 +182,7 @@ type Archive struct {
 	// forgotten the keys of transactions before KeysKnownSince, which is zero if it has forgotten none.
 	KeysInUse      bool      `json:"KeysInUse,omitzero"`
 	KeysKnownSince time.Time `json:"KeysKnownSince,omitzero"`
-	Keys           KeyStore  `json:"Keys,omitzero"` // zero at a node of the previous release
+	Keys           KeyStore  `json:"Keys,omitzero"`
 	// FilterBytes is the memory that proves keys to be new. It is below FilterBytesNeeded if the node is short of memory.
 	FilterBytes       int64 `json:"FilterBytes,omitzero"`
 	FilterBytesNeeded int64 `json:"FilterBytesNeeded,omitzero"`

@@ -38,7 +38,6 @@ func startNode(t *testing.T, cfg node.Config) *node.Node {
 	}))
 	t.Cleanup(services.Close)
 	m := nodetest.Start(t, cfg)
-	testkit.Await(t, "the log has a level with partition depths", func() bool { return m.Driver.Level() >= txn.LevelPartitionDepth })
 	for name, partitions := range map[string]uint32{"a": 1, "b": 1, "split": 8, "rows": 8} {
 		spec := wire.ServiceSpec{Name: name, PrepareURL: services.URL + "/prepare", CommitURL: services.URL + "/commit", RollbackURL: services.URL + "/rollback", LockPartitions: partitions}
 		if name == "rows" {

@@ -120,7 +120,7 @@ func TestRunReportsCommitWhileParticipantIsUnavailable(t *testing.T) {
 	}
 }
 
-// A leader that steps down responds at the decision, and so does one of 0.14.0. Run then waits for the rest of the second,
+// A leader that steps down responds at the decision. Run then waits for the rest of the second,
 // even if the prepares have taken longer than that.
 func TestRunWaitsIfTheNodeHasNot(t *testing.T) {
 	for name, slowPrepare := range map[string]time.Duration{"quick": 0, "slow": 1100 * time.Millisecond} {

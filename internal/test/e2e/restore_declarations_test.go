@@ -26,6 +26,6 @@ func TestRestoreLeavesDeclaredOperationsUsable(t *testing.T) {
 	o.run("backup --out "+file+at, 0)
 	node.Kill()
 
-	o.run("restore --hold --from "+file+" --data "+data+" --node node-1", 0) // scripts for 0.14.0 may pass --hold
+	o.run("restore --from "+file+" --data "+data+" --node node-1", 0)
 	o.await("service get a -o json --url "+serve(o.ctx, t, o.binary, data).URL, 0, "operations_pending", "unchanged_operations")
 }

@@ -146,9 +146,6 @@ func (s *Server) Shutdown() { s.server.Stop(syscall.SIGINT) }
 // Close kills the server and removes its data.
 func (s *Server) Close() { s.server.Close() }
 
-// Log returns the end of the server's log.
-func (s *Server) Log() string { return s.server.Log() }
-
 // Connect returns a client that survives restarts of the server, and is closed when the test ends.
 func (s *Server) Connect(t testing.TB, options ...nats.Option) jetstream.JetStream {
 	t.Helper()

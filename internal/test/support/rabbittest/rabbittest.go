@@ -112,8 +112,5 @@ func (s *Server) Shutdown() { s.node.Stop(syscall.SIGTERM) }
 // Close kills the server and removes its data.
 func (s *Server) Close() { s.node.Close() }
 
-// Log returns the end of the server's log.
-func (s *Server) Log() string { return s.node.Log() }
-
 // URL returns guest's URL for a virtual host.
 func (s *Server) URL(vhost string) string { return "amqp://guest:guest@" + s.Address + "/" + vhost }

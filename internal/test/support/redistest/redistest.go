@@ -155,8 +155,5 @@ func (s *Server) Kill() { s.server.Kill() }
 // Dir returns the directory of the server's data.
 func (s *Server) Dir() string { return s.server.Dir }
 
-// Log returns the end of the server's log.
-func (s *Server) Log() string { return s.server.Log() }
-
 // Close kills the server and removes its data.
 func (s *Server) Close() { s.server.Close() }
