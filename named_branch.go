@@ -19,7 +19,7 @@ import (
 
 // WithBranch names an own branch and its keys in advance. The request that begins the transaction then locks the keys of
 // all named branches, and Tx.Own needs no request. Without keys, the branch locks the whole service. Give the option once
-// for each branch, in the order in which they run. It requires that no node runs 0.14.0 or earlier.
+// for each branch, in the order in which they run.
 //
 // The function must call Own for every named branch, or Run fails with ErrBranchNotRun. Own needs no keys then. If it gets
 // one that the named keys do not cover, it fails with ErrKeyNotNamed.
@@ -183,11 +183,4 @@ func (tx *Tx) startNamed(ctx context.Context, i int, locks []Lock) error {
 		return err
 	}
 	return tx.markNamedBranch(ctx) // an enclosing branch cannot roll this one back either
-}
-
-// explainOldNode says what to do about a node that rejects the branches in a begin, because it does not know the field.
-func explainOldNode(err error) {
-	if rejected, ok := errors.AsType[*Error](err); ok && rejected.Reason == "UNKNOWN_FIELD" && rejected.Details["field"] == "operations" {
-		rejected.Hint = "upgrade every node of the cluster: this one does not support branches that are named at the begin"
-	}
 }

@@ -9,12 +9,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/test/compat"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
 	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
-
-// untypedEntry is the last release whose enter_own made the checks itself.
-const untypedEntry = "9383e7b8"
 
 // observeOwn runs setup, and enters a branch. It returns the error, or else the outcome rows and the settings.
 // Everything is then rolled back.
@@ -34,13 +32,10 @@ func (b *bank) observeOwn(ticket branch, setup string) (observed string) {
 	return observed
 }
 
-// Both of today's entries must have the effects and the errors of the entry that they have replaced.
+// The previous release's SDKs call today's entry, so it must keep its effects and errors.
 func entryAgreesWithThePreviousRelease(t *testing.T, b *bank) {
-	previous := newBankWith(t, b.server, releasedScript(t, untypedEntry))
+	previous := newBankWith(t, b.server, releasedScript(t, compat.Previous))
 	previous.exec(`UPDATE assent_watermark SET forgotten = '` + b.identity + `' WHERE shards = -3`)
-	previous.previousSDK = true
-	mixed := b.as("postgres")
-	mixed.previousSDK = true
 	ticket, refused := b.newTicket(), b.newTicket()
 	wantVote(t, b.agent(), refused, "no") // also binds the database
 	wantVote(t, previous.agent(), refused, "no")
@@ -86,10 +81,8 @@ func entryAgreesWithThePreviousRelease(t *testing.T, b *bank) {
 		{ticket, `ALTER TABLE assent_watermark RENAME TO previous; CREATE TABLE assent_watermark AS TABLE previous`, "TABLES_INCOMPLETE"},
 	} {
 		want := previous.observeOwn(test.ticket, test.setup)
-		for _, today := range []*bank{b, mixed} {
-			if got := today.observeOwn(test.ticket, test.setup); got != want || !strings.Contains(got, test.want) {
-				t.Errorf("with %v after %q, got\n%s\nwant %q and\n%s", test.ticket, test.setup, got, test.want, want)
-			}
+		if got := b.observeOwn(test.ticket, test.setup); got != want || !strings.Contains(got, test.want) {
+			t.Errorf("with %v after %q, got\n%s\nwant %q and\n%s", test.ticket, test.setup, got, test.want, want)
 		}
 	}
 
@@ -102,10 +95,6 @@ func entryAgreesWithThePreviousRelease(t *testing.T, b *bank) {
 			wantState(t, err, "AS005", "ticket")
 		}
 	}
-	_, err := callFunction(t.Context(), b.db, "enter_own", "{")
-	wantState(t, err, "AS005", "ticket")
-	_, err = callFunction(t.Context(), mixed.mustEnterOwn(ticket).Tx, "seal", "{}")
-	wantState(t, err, "22023", "JSON array")
 }
 
 // Each further function would cost a branch more than its insert, and no other test would notice.
@@ -209,7 +198,7 @@ func sealChecksTheSteps(t *testing.T, b *bank) {
 			w.mustPrepare(t)
 			wantVote(t, p, ticket, "yes")
 		} else {
-			wantState(t, w.prepare(t), test.state, "")
+			wantState(t, w.prepare(), test.state, "")
 			wantVote(t, p, ticket, "no")
 		}
 		want(t, p.p.Handler(), ticket.with("token", "00000002-01"), "rollback", 200, "rolled_back")

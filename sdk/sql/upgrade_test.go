@@ -85,7 +85,7 @@ func TestUpgradeFromReleasesOnPostgreSQL(t *testing.T) {
 
 // upgradeWithOpenWork replaces outdated functions while branches are at every stage, and then ends those branches.
 func upgradeWithOpenWork(t *testing.T, b *bank) {
-	b.unwatched, b.previousSDK = true, true
+	b.unwatched = true
 	agent, committed := b.agent(), b.committed()
 	prepared, refused, done := newBranch(operation{}), newBranch(operation{Refuse: true}), newBranch(operation{})
 	want(t, b, prepared, "prepare", 200, `"yes"`)
@@ -94,7 +94,7 @@ func upgradeWithOpenWork(t *testing.T, b *bank) {
 	running, work := newBranch(operation{}), b.begin(sql.LevelDefault)
 	testkit.Must(callFunction(t.Context(), work, "enter", running.request("prepare")))
 	ticket := b.newTicket()
-	openOwn := b.mustEnterOwn(ticket)
+	prepareOwn := b.startReleasedOwn(ticket)
 
 	before := b.value(rowVersions)
 	b.exec(`GRANT CREATE ON SCHEMA assent_v1 TO visitor`)
@@ -104,7 +104,7 @@ func upgradeWithOpenWork(t *testing.T, b *bank) {
 	b.exec(sdksql.PostgreSQL)
 
 	prepare(t, work)
-	openOwn.mustPrepare(t)
+	prepareOwn()
 	wantVote(t, agent, ticket, "yes")
 	want(t, agent.p.Handler(), ticket, "commit", 200, "committed")
 	for _, c := range []branch{committed, prepared, running} {
@@ -118,4 +118,18 @@ func upgradeWithOpenWork(t *testing.T, b *bank) {
 		b.wantEffects(c, 1)
 	}
 	b.wantEffects(done, 0)
+}
+
+// startReleasedOwn begins an own branch on a release's functions, and returns what is left to do after the upgrade. The SDKs
+// that call enter_own do not work with today's functions, so their branch is prepared at once.
+func (b *bank) startReleasedOwn(ticket branch) (prepare func()) {
+	if b.value(`SELECT count(*) FROM pg_proc WHERE proname = 'begin_own'`) != "0" {
+		w := b.mustEnterOwn(ticket)
+		return func() { w.mustPrepare(b.t) }
+	}
+	tx := b.begin(sql.LevelDefault)
+	testkit.Must(callFunction(b.t.Context(), tx, "enter_own", encode(ticket)))
+	testkit.Must(tx.Exec(`INSERT INTO effect VALUES ($1)`, ticket["transaction"]))
+	ownWork{tx, testkit.Must(callFunction(b.t.Context(), tx, "seal", nil)).Prepare}.mustPrepare(b.t)
+	return func() {}
 }
