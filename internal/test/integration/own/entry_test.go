@@ -70,7 +70,7 @@ func (s *system) abortDuringSeal(t *testing.T) {
 func (s *system) outdatedFunctions(t *testing.T) {
 	d := s.startDatabase(t, "outdated", `SELECT`)
 	own := func(ctx context.Context, tx *assent.Tx) error { return tx.Own(ctx, d, statements()) }
-	testkit.Must(d.DB.Exec(`DROP FUNCTION assent_v1.begin_own`)) // which the functions of 0.14.0 lack
+	testkit.Must(d.DB.Exec(`DROP FUNCTION assent_v1.begin_own`)) // which outdated functions lack
 	_, err := s.run(t, own)
 	wantError(t, err, "upgrade and restart the database's agent")
 	testkit.Must(d.DB.Exec(sdksql.PostgreSQL))
