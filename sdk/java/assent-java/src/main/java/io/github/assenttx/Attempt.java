@@ -9,6 +9,7 @@ import java.util.Map;
 import java.util.SortedMap;
 import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.Supplier;
 import java.util.function.UnaryOperator;
 import org.jspecify.annotations.Nullable;
 
@@ -395,12 +396,21 @@ final class Attempt {
       if (separate && !mayOnlyRead) {
         throw refuse(IN_INNER_TRANSACTION, null);
       }
+      if (local == null || operations.isEmpty()) {
+        return operate(nextStep("operations", operations), operations.size()).get("results").elements();
+      }
+      // The count precedes the request, because a rollback need not wait for the response. The exception is a possible read on the
+      // branch's own thread: that thread cannot roll back meanwhile, and may be inside a COPY, which would block the count.
+      Supplier<StepCounter.Step> counted = mayOnlyRead && local.isOnItsThread() ? () -> count(local).get() : count(local);
+      if (!mayOnlyRead) {
+        counted.get(); // a write without a count is not sent
+      }
       Json response = operate(nextStep("operations", operations), operations.size());
-      if (local != null && !operations.isEmpty() && !response.get("read_only").isTrue()) {
+      if (!response.get("read_only").isTrue()) {
         if (separate) {
           throw refuse(IN_INNER_TRANSACTION, null);
         }
-        count(local);
+        counted.get().noteWrite();
       }
       return response.get("results").elements();
     } finally {
@@ -408,16 +418,25 @@ final class Attempt {
     }
   }
 
-  private void count(LocalWork local) {
+  /** Counts a step now. If that fails, the result throws, because the failure does not matter to a step that only reads. */
+  private Supplier<StepCounter.Step> count(LocalWork local) {
     try {
-      local.countStep();
-    } catch (AssentException e) {
-      throw refuse(String.valueOf(e.getMessage()), e);
+      StepCounter.Step step = local.countStep();
+      return () -> step;
     } catch (SQLException | RuntimeException e) {
-      checkHealthy(); // an abort closes the connection
-      throw refuse("STEP_NOT_COUNTED: a step writes to its own branch, and that write failed, so the transaction cannot commit: close "
-          + "your rows, and roll back a failed statement, before you take a step" + StepCounter.GUIDE + ": " + e.getMessage(), e);
+      return () -> {
+        throw notCounted(e);
+      };
     }
+  }
+
+  private AssentException notCounted(Exception cause) {
+    if (cause instanceof AssentException) {
+      return refuse(String.valueOf(cause.getMessage()), cause);
+    }
+    checkHealthy(); // an abort closes the connection
+    return refuse("STEP_NOT_COUNTED: a step writes to its own branch, and that write failed, so the transaction cannot commit: close "
+        + "your rows, and roll back a failed statement, before you take a step" + StepCounter.GUIDE + ": " + cause.getMessage(), cause);
   }
 
   /** Locks keys by service. The step lists the services in the order of their names, so that a repeated join sends the same body. */

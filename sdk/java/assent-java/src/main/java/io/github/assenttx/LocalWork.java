@@ -24,6 +24,7 @@ final class LocalWork implements AutoCloseable {
   private final Connection connection;
   private final ConnectionHandle handle;
   private final StepCounter steps = new StepCounter(this::raiseStepCount);
+  private final Thread thread = Thread.currentThread();
   private final PostgresBranch postgres;
   /** Null unless this is an own branch on MySQL. */
   private @Nullable XaBranch xa;
@@ -89,16 +90,16 @@ final class LocalWork implements AutoCloseable {
   }
 
   /** Ties a step to the work around it. */
-  void countStep() throws SQLException {
-    steps.count();
+  StepCounter.Step countStep() throws SQLException {
+    return steps.count();
   }
 
-  private void raiseStepCount() throws SQLException {
-    if (xa == null) {
-      postgres.countStep();
-    } else {
-      xa.countStep();
-    }
+  private int raiseStepCount(boolean isDoubtful) throws SQLException {
+    return xa == null ? postgres.countStep() : xa.countStep(isDoubtful);
+  }
+
+  boolean isOnItsThread() {
+    return Thread.currentThread() == thread;
   }
 
   boolean isSuspended() {
@@ -136,7 +137,8 @@ final class LocalWork implements AutoCloseable {
   void prepareOwn() throws SQLException {
     handle.revoke();
     handle.checkUntouched();
-    int counted = steps.close();
+    steps.close();
+    int counted = steps.check();
     if (xa == null) {
       prepareOnPostgres(counted);
     } else {

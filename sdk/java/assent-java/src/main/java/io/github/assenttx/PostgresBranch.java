@@ -31,8 +31,8 @@ final class PostgresBranch {
   }
 
   /** See {@link StepCounter}. */
-  void countStep() throws SQLException {
-    Sql.execute(connection, COUNT_STEP);
+  int countStep() throws SQLException {
+    return Integer.parseInt(String.valueOf(Sql.firstValue(connection, COUNT_STEP)));
   }
 
   /** Seals and prepares in one round trip. It fails with AS007 if a step is rolled back. */

@@ -1,6 +1,8 @@
 package io.github.assenttx;
 
 import java.sql.SQLException;
+import java.util.ArrayList;
+import java.util.List;
 
 /**
  * Notices a rollback to a savepoint around a step of an own branch. Each step raises a count inside the local transaction, so such a
@@ -10,12 +12,29 @@ final class StepCounter {
   static final String GUIDE = " (see docs/guides/own-branches.md#savepoints)";
 
   private final Increment increment;
-  private int counted;
+  private final List<Step> steps = new ArrayList<>();
+  /** As of the latest count, in the order of their counts. */
+  private final List<Step> surviving = new ArrayList<>();
   private boolean closed;
 
-  /** Raises the database's count by one. */
+  /** Raises the database's count by one, and returns the new count. {@code isDoubtful} means that an earlier count may not matter. */
   interface Increment {
-    void run() throws SQLException;
+    int run(boolean isDoubtful) throws SQLException;
+  }
+
+  /** A counted step. Its count matters only if the coordinator then accepts the step as a write. */
+  static final class Step {
+    private final int count;
+    private boolean isRolledBack;
+    private volatile boolean hasWritten;
+
+    private Step(int count) {
+      this.count = count;
+    }
+
+    void noteWrite() {
+      hasWritten = true;
+    }
   }
 
   StepCounter(Increment increment) {
@@ -23,18 +42,32 @@ final class StepCounter {
   }
 
   /** Any thread may take a step, even one that outlasts the function. By then, the connection may serve other work. */
-  synchronized void count() throws SQLException {
+  synchronized Step count() throws SQLException {
     if (closed) {
       throw new SQLException("the branch has ended", "08003");
     }
-    increment.run();
-    counted++;
+    boolean isDoubtful = surviving.stream().anyMatch(earlier -> !earlier.hasWritten);
+    Step step = new Step(Math.max(increment.run(isDoubtful), 1)); // another thread's rollback may have lowered the count again
+    while (!surviving.isEmpty() && surviving.getLast().count >= step.count) {
+      surviving.removeLast().isRolledBack = true;
+    }
+    steps.add(step);
+    surviving.add(step);
+    return step;
   }
 
-  /** Ends the counting, and returns the count that the database must still have. */
-  synchronized int close() {
+  /** Ends the counting. */
+  synchronized void close() {
     closed = true;
-    return counted;
+  }
+
+  /** Fails if a write is known to be rolled back. Returns the count that the database must still reach, to check the others. */
+  synchronized int check() {
+    List<Step> writes = steps.stream().filter(step -> step.hasWritten).toList();
+    if (writes.stream().anyMatch(step -> step.isRolledBack)) {
+      throw rolledBack();
+    }
+    return writes.isEmpty() ? 0 : writes.getLast().count;
   }
 
   static AssentException rolledBack() {

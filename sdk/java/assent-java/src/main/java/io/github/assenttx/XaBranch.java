@@ -9,6 +9,7 @@ import java.sql.SQLException;
 import java.sql.Statement;
 import java.util.HexFormat;
 import java.util.List;
+import java.util.Objects;
 import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
 
@@ -22,6 +23,9 @@ final class XaBranch {
   private String number = "NULL";
   /** See {@link Routines}. Null if no routine can hide an error. */
   private @Nullable Long rejectedBefore;
+  private boolean hasCounted;
+  /** Set if a count was raised but is unknown. That count could stand in for a step that is rolled back. */
+  private @Nullable SQLException unreadCount;
   private boolean prepared;
 
   XaBranch(Connection connection, boolean joinsStatements) {
@@ -45,20 +49,45 @@ final class XaBranch {
     number = String.valueOf(Long.parseLong(ticket.get("branch").string()));
   }
 
-  /** See {@link StepCounter}. */
-  void countStep() throws SQLException {
+  /**
+   * See {@link StepCounter}. Another thread's rollback can come between the increment and its read. This step would then take the count
+   * of an earlier one, which fails the branch if that one has written. Otherwise the count must also be read first.
+   */
+  int countStep(boolean isDoubtful) throws SQLException {
+    int before = isDoubtful ? readCount() : 0;
     try {
       Sql.execute(connection, "CALL assent_v1_count_step(" + id + ", " + number + ")");
     } catch (SQLException e) {
       MySqlCheck.explainMissingProcedure(connection, e);
       throw e;
     }
+    if (!hasCounted) {
+      hasCounted = true;
+      return 1;
+    }
+    try {
+      int count = readCount();
+      if (isDoubtful && count != before + 1) {
+        throw new SQLException("another thread has rolled back to a savepoint during the step");
+      }
+      return count;
+    } catch (SQLException e) {
+      unreadCount = e;
+      throw e;
+    }
+  }
+
+  private int readCount() throws SQLException {
+    String query = "SELECT COALESCE(reason, 0) FROM assent_outcome WHERE txn = " + id + " AND branch = " + number;
+    return Integer.parseInt(Objects.requireNonNullElse(Sql.firstValue(connection, query), "0"));
   }
 
   /** Fails if a step is rolled back, or if the work may have gone on without a write that a plain transaction would have made. */
   void check(int steps) throws SQLException {
-    String query = "SELECT reason FROM assent_outcome WHERE txn = " + id + " AND branch = " + number;
-    if (steps > 0 && !String.valueOf(steps).equals(Sql.firstValue(connection, query))) {
+    if (steps > 0 && unreadCount != null) {
+      throw unreadCount;
+    }
+    if (steps > 0 && readCount() < steps) {
       throw StepCounter.rolledBack();
     }
     if (rejectedBefore != null) {

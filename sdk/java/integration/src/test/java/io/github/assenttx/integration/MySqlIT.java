@@ -227,6 +227,14 @@ class MySqlIT {
   }
 
   @Test
+  void stepsOverlapStatements() throws Exception {
+    try (HikariDataSource pool = DATABASE.pool(4)) {
+      Database database = Database.of(pool).withIsolation(Database.Isolation.READ_COMMITTED);
+      new OverlappingSteps(coordinator.client().own("shop-db", database)).check();
+    }
+  }
+
+  @Test
   void stepDuringAStreamFailsTheTransaction() {
     JdbcTemplate streaming = new JdbcTemplate(jdbc.getDataSource());
     streaming.setFetchSize(Integer.MIN_VALUE);

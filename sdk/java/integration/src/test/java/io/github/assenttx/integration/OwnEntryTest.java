@@ -175,6 +175,11 @@ public class OwnEntryTest {
   }
 
   @Test
+  void stepsOverlapStatements() throws Exception {
+    new OverlappingSteps(servers.coordinator.client().own("shop-db", Database.of(pool))).check();
+  }
+
+  @Test
   void abortCancelsADeferredTrigger() throws Exception {
     String sleeping = "SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep'";
     CompletableFuture<String> id = new CompletableFuture<>();
