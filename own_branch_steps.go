@@ -63,7 +63,7 @@ func kindOf(ops []StepOperation) stepKind {
 type branchSteps struct {
 	tx     *Tx
 	branch localBranch
-	ctx    context.Context // the branch's, because a driver closes the connection of a statement whose context ends
+	ctx    context.Context //nolint:containedctx // the branch's: if a step's context ended a mark, the driver would close the connection
 
 	outer   *branchSteps // of the branch in whose function this branch began, or nil; it may belong to another transaction
 	earlier *branchSteps // of the transaction's previous branch, or nil
@@ -147,7 +147,7 @@ func (s *branchSteps) noteMark(failure error) {
 			m.number = s.marks
 			s.marked = append(s.marked, m)
 		} else if m.wrote {
-			s.fail(failure)
+			_ = s.fail(failure) // the step has returned, so Own reports it
 		}
 	}
 	s.pending = nil

@@ -58,7 +58,7 @@ func (s tracedStmt) ExecContext(ctx context.Context, args []driver.NamedValue) (
 	for _, arg := range args {
 		values = append(values, arg.Value)
 	}
-	return s.Exec(values) //nolint:staticcheck // lib/pq's COPY has no other method
+	return s.Exec(values) // lib/pq's COPY has no other method
 }
 
 func (s tracedStmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
@@ -245,7 +245,9 @@ func (s *system) overlaps(t *testing.T, shop assent.OwnDatabase) {
 		{"a read does not replace a lost write", undone, inOrder(rolledBack(pay), during(read, `SELECT 1`))},
 		{"a read for each row", "", forEachRow(read)},
 		{"a statement of the pool", "", inOrder(pay, func(ctx context.Context, _ *assent.Tx, local *sql.Tx) error {
-			return local.StmtContext(ctx, stmt).QueryRowContext(ctx).Scan(new(int))
+			inBranch := local.StmtContext(ctx, stmt)
+			defer inBranch.Close()
+			return inBranch.QueryRowContext(ctx).Scan(new(int))
 		})},
 		{"a rollback that was prepared before the step", undone, func(ctx context.Context, tx *assent.Tx, local *sql.Tx) error {
 			if shop.MySQL { // it cannot prepare that statement
