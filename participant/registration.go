@@ -52,6 +52,10 @@ type Registration struct {
 	// waits for the work of other services. A Participant sets the field.
 	OwnWatermark bool `json:"own_watermark,omitempty"`
 
+	// JointCommits declares that the instance checks joint commits, and recovers their branches. Only Assent's SQL agents
+	// set it. It is omitted while the cluster has an older node, and a Registrar sends it once the cluster is upgraded.
+	JointCommits bool `json:"joint_commits,omitempty"`
+
 	// Operations declares the service's operations by the "op" of their payloads, so that the coordinator
 	// derives their lock keys.
 	Operations map[string]Declaration `json:"operations,omitempty"`
@@ -146,6 +150,7 @@ func (p *Participant) Registration(baseURL string) Registration {
 	r := RegistrationFor(p, baseURL)
 	r.Limits = &RegistrationLimits{MaxInFlight: p.cfg.Limits.MaxInFlight}
 	r.OwnWatermark = true // see backend/scope.go
+	r.JointCommits = p.checker != nil
 	if p.executor == nil {
 		r.HTTP.Execute = ""
 	}

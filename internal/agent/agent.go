@@ -32,6 +32,8 @@ type Agent struct {
 
 	unrecorded []string // suspects that the coordinator's log has lost, and for which its sweep has been requested
 
+	jointBranches jointBranches // see joint_recovery.go
+
 	registered atomic.Bool   // the coordinator has accepted a registration of this process
 	adopted    atomic.Bool   // the coordinator has stored such a registration while the service was draining
 	announced  chan struct{} // receives a value after a registration
@@ -72,7 +74,7 @@ func Open(ctx context.Context, s *Settings, baseURL string, registerer prometheu
 		Service: s.Service, MaxInFlight: s.MaxInFlight, FinishOnly: s.FinishOnly, Logger: log, Metrics: a.metrics, Registerer: registerer,
 		RequestSweep:     a.requestSweep,
 		SyncRegistration: a.registrar.Sync, OperationsPending: a.OperationsPending, UnchangedOperations: a.UnchangedOperations,
-		Rejection: a.Rejection,
+		Rejection: a.Rejection, StuckJoint: a.StuckJoint,
 	})
 	if err == nil {
 		err = a.attach(backend, registerer)
@@ -137,6 +139,9 @@ func (a *Agent) Run(ctx context.Context) error {
 	if a.db != nil {
 		swept.Go(func() { a.sweepForever(ctx) })
 		swept.Go(func() { a.requestComparison(ctx) })
+	}
+	if db, ok := a.backend.(JointDatabase); ok {
+		swept.Go(func() { a.recoverJointForever(ctx, db) })
 	}
 	defer swept.Wait()
 	defer cancel()

@@ -6,6 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/assent-tx/assent/internal/protocol/joint"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -72,6 +73,8 @@ type Environment struct {
 	UnchangedOperations func(ctx context.Context) ([]string, error)
 	// Rejection is Agent.Rejection.
 	Rejection func() string
+	// StuckJoint is Agent.StuckJoint.
+	StuckJoint func() []joint.Stuck
 }
 
 // Backend is the database or queue that an agent connects to. It must implement at least one of the first two

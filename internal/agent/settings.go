@@ -33,6 +33,8 @@ type Settings struct {
 	OwnNode *discovery.Config `kong:"-" json:"-"`
 	// FinishOnly is set by the commands that end branches, and begin none.
 	FinishOnly bool `kong:"-" json:"-"`
+	// JointInterval is the time between two listings of the branches of joint commits. Only tests set it.
+	JointInterval time.Duration `kong:"-" json:"-"`
 
 	Instance       string        `group:"registration" placeholder:"NAME" help:"Name of this instance, among the agents that serve the same service (default: the host and port at which it is reached)."`
 	Zone           string        `group:"registration" env:"ASSENT_ZONE" placeholder:"NAME" help:"Zone in which this agent runs. A node prefers the healthy instances in its own zone (default: inside a node, the node's)."`
@@ -104,6 +106,7 @@ func (s *Settings) complete() (*Settings, error) {
 	}
 	fill(&c.ActionTimeout, 10*time.Second)
 	fill(&c.SweepInterval, 30*time.Second)
+	fill(&c.JointInterval, 5*time.Second)
 	fill(&c.OrphanAfter, time.Minute)
 	fill(&c.WarnAfter, 5*time.Minute)
 	if c.MaxInFlight <= 0 {

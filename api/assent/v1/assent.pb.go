@@ -4179,7 +4179,13 @@ type CheckOrphanRequest struct {
 	// UUIDv7 in canonical text.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// The deciding service, from the branch's prepare. Absent: only look for a mark, in every database.
-	DecidedBy     string `protobuf:"bytes,2,opt,name=decided_by,proto3" json:"decided_by,omitempty"`
+	DecidedBy string `protobuf:"bytes,2,opt,name=decided_by,proto3" json:"decided_by,omitempty"`
+	// Only for a joint commit: the identity of the deciding database. The check then compares it with
+	// the registration of decided_by, and does not consult the cluster's transactions.
+	Identity string `protobuf:"bytes,3,opt,name=identity,proto3" json:"identity,omitempty"`
+	// Only with identity: the mark is an application's probe. The ruling is none unless decided_by is
+	// registered with that identity, and all its instances support joint commits.
+	Probe         bool `protobuf:"varint,4,opt,name=probe,proto3" json:"probe,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4228,6 +4234,20 @@ func (x *CheckOrphanRequest) GetDecidedBy() string {
 	return ""
 }
 
+func (x *CheckOrphanRequest) GetIdentity() string {
+	if x != nil {
+		return x.Identity
+	}
+	return ""
+}
+
+func (x *CheckOrphanRequest) GetProbe() bool {
+	if x != nil {
+		return x.Probe
+	}
+	return false
+}
+
 // What the deciding database allows.
 type CheckOrphanResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4235,7 +4255,10 @@ type CheckOrphanResponse struct {
 	// With lost, the transaction has committed, but the database has lost its local commit.
 	Ruling string `protobuf:"bytes,1,opt,name=ruling,proto3" json:"ruling,omitempty"`
 	// What has led to the ruling, for people. With none, it names the databases that were not searched, if any.
-	Explanation   string `protobuf:"bytes,2,opt,name=explanation,proto3" json:"explanation,omitempty"`
+	Explanation string `protobuf:"bytes,2,opt,name=explanation,proto3" json:"explanation,omitempty"`
+	// Only for a joint commit: one of marked, unmarked, open, silent, unregistered, replaced and
+	// unsupported.
+	Cause         string `protobuf:"bytes,3,opt,name=cause,proto3" json:"cause,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4280,6 +4303,13 @@ func (x *CheckOrphanResponse) GetRuling() string {
 func (x *CheckOrphanResponse) GetExplanation() string {
 	if x != nil {
 		return x.Explanation
+	}
+	return ""
+}
+
+func (x *CheckOrphanResponse) GetCause() string {
+	if x != nil {
+		return x.Cause
 	}
 	return ""
 }
@@ -5582,8 +5612,11 @@ type PutServiceRequest struct {
 	// How many leading segments of a key select its partition: 1, or 2 together with lock_partitions.
 	// A shorter key is locked in every partition. Absent: the stored value, or 1 for a new service.
 	LockPartitionDepth uint32 `protobuf:"varint,18,opt,name=lock_partition_depth,proto3" json:"lock_partition_depth,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// The instance is an SQL agent that checks joint commits, and recovers their branches. Until all
+	// nodes support this field, it is rejected with UPGRADE_PENDING.
+	JointCommits  bool `protobuf:"varint,19,opt,name=joint_commits,proto3" json:"joint_commits,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PutServiceRequest) Reset() {
@@ -5733,6 +5766,13 @@ func (x *PutServiceRequest) GetLockPartitionDepth() uint32 {
 		return x.LockPartitionDepth
 	}
 	return 0
+}
+
+func (x *PutServiceRequest) GetJointCommits() bool {
+	if x != nil {
+		return x.JointCommits
+	}
+	return false
 }
 
 // The parameters of an operation, and the locks that the coordinator derives from them.
@@ -6268,8 +6308,10 @@ type Service struct {
 	Warnings []string `protobuf:"bytes,27,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// How many leading segments of a key select its partition.
 	LockPartitionDepth uint32 `protobuf:"varint,28,opt,name=lock_partition_depth,proto3" json:"lock_partition_depth,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// All its instances have registered with joint_commits.
+	JointCommits  bool `protobuf:"varint,29,opt,name=joint_commits,proto3" json:"joint_commits,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Service) Reset() {
@@ -6489,6 +6531,13 @@ func (x *Service) GetLockPartitionDepth() uint32 {
 		return x.LockPartitionDepth
 	}
 	return 0
+}
+
+func (x *Service) GetJointCommits() bool {
+	if x != nil {
+		return x.JointCommits
+	}
+	return false
 }
 
 // One of the processes that serve a service.
@@ -9563,15 +9612,18 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x19RepairReservationResponse\x128\n" +
 	"\vtransaction\x18\x01 \x01(\v2\x16.assent.v1.TransactionR\vtransaction\x12\x16\n" +
 	"\x06result\x18\x02 \x01(\tR\x06result\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error\"D\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\"v\n" +
 	"\x12CheckOrphanRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1e\n" +
 	"\n" +
 	"decided_by\x18\x02 \x01(\tR\n" +
-	"decided_by\"O\n" +
+	"decided_by\x12\x1a\n" +
+	"\bidentity\x18\x03 \x01(\tR\bidentity\x12\x14\n" +
+	"\x05probe\x18\x04 \x01(\bR\x05probe\"e\n" +
 	"\x13CheckOrphanResponse\x12\x16\n" +
 	"\x06ruling\x18\x01 \x01(\tR\x06ruling\x12 \n" +
-	"\vexplanation\x18\x02 \x01(\tR\vexplanation\"5\n" +
+	"\vexplanation\x18\x02 \x01(\tR\vexplanation\x12\x14\n" +
+	"\x05cause\x18\x03 \x01(\tR\x05cause\"5\n" +
 	"\x13ListRecoveryRequest\x12\x1e\n" +
 	"\n" +
 	"page_token\x18\x01 \x01(\tR\n" +
@@ -9706,7 +9758,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\bLockWait\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\tR\x04mode\x12\x10\n" +
-	"\x03for\x18\x03 \x03(\tR\x03for\"\x8e\a\n" +
+	"\x03for\x18\x03 \x03(\tR\x03for\"\xb4\a\n" +
 	"\x11PutServiceRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
 	"\x04http\x18\x02 \x01(\v2\x18.assent.v1.HttpEndpointsR\x04http\x12\x1c\n" +
@@ -9727,7 +9779,8 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x06broker\x18\x0e \x01(\tR\x06broker\x12\x12\n" +
 	"\x04zone\x18\x0f \x01(\tR\x04zone\x12$\n" +
 	"\rown_watermark\x18\x10 \x01(\bR\rown_watermark\x122\n" +
-	"\x14lock_partition_depth\x18\x12 \x01(\rR\x14lock_partition_depth\x1aM\n" +
+	"\x14lock_partition_depth\x18\x12 \x01(\rR\x14lock_partition_depth\x12$\n" +
+	"\rjoint_commits\x18\x13 \x01(\bR\rjoint_commits\x1aM\n" +
 	"\fActionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12'\n" +
 	"\x05value\x18\x02 \x01(\v2\x11.assent.v1.ActionR\x05value:\x028\x01\x1aU\n" +
@@ -9781,8 +9834,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x0fprepare_timeout\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x0fprepare_timeout\x12A\n" +
 	"\x0efinish_timeout\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x0efinish_timeout\x12/\n" +
 	"\x10calls_per_second\x18\x04 \x01(\x01H\x00R\x10calls_per_second\x88\x01\x01B\x13\n" +
-	"\x11_calls_per_second\"\xe4\n" +
-	"\n" +
+	"\x11_calls_per_second\"\x8a\v\n" +
 	"\aService\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
 	"\x04http\x18\x02 \x01(\v2\x18.assent.v1.HttpEndpointsR\x04http\x12\x1c\n" +
@@ -9817,7 +9869,8 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x04zone\x18\x18 \x01(\tR\x04zone\x12$\n" +
 	"\rown_watermark\x18\x19 \x01(\bR\rown_watermark\x12\x1a\n" +
 	"\bwarnings\x18\x1b \x03(\tR\bwarnings\x122\n" +
-	"\x14lock_partition_depth\x18\x1c \x01(\rR\x14lock_partition_depth\x1aM\n" +
+	"\x14lock_partition_depth\x18\x1c \x01(\rR\x14lock_partition_depth\x12$\n" +
+	"\rjoint_commits\x18\x1d \x01(\bR\rjoint_commits\x1aM\n" +
 	"\fActionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12'\n" +
 	"\x05value\x18\x02 \x01(\v2\x11.assent.v1.ActionR\x05value:\x028\x01\x1aU\n" +

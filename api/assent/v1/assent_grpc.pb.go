@@ -145,6 +145,7 @@ type TransactionServiceClient interface {
 	//
 	// This runs the check, so a local transaction that has not run its mark can no longer commit.
 	// It changes nothing for a transaction that the cluster runs or has decided. It is safe to repeat.
+	// With `identity`, it checks a joint commit instead, which the cluster has no record of.
 	CheckOrphan(ctx context.Context, in *CheckOrphanRequest, opts ...grpc.CallOption) (*CheckOrphanResponse, error)
 	// List the transactions that a restore or a failover has left in question, across all services.
 	//
@@ -496,6 +497,7 @@ type TransactionServiceServer interface {
 	//
 	// This runs the check, so a local transaction that has not run its mark can no longer commit.
 	// It changes nothing for a transaction that the cluster runs or has decided. It is safe to repeat.
+	// With `identity`, it checks a joint commit instead, which the cluster has no record of.
 	CheckOrphan(context.Context, *CheckOrphanRequest) (*CheckOrphanResponse, error)
 	// List the transactions that a restore or a failover has left in question, across all services.
 	//

@@ -46,10 +46,15 @@ const (
 //
 // The transaction may begin during the call. That is safe, because a check's yes or no is permanent: the transaction's
 // own check will get the same result.
+//
+// A query with an identity is for a joint commit; see checkJoint.
 func (d *Driver) CheckOrphan(ctx context.Context, q wire.OrphanQuery) (wire.OrphanCheck, error) {
 	id, err := parseID(q.ID)
 	if err != nil {
 		return wire.OrphanCheck{}, err
+	}
+	if q.Identity != "" {
+		return d.checkJoint(ctx, id, q), nil
 	}
 	t, err := d.sweepHost.Transaction(ctx, q.ID)
 	state, err := sweep.StateOf(&t, err)
@@ -136,15 +141,20 @@ func (d *Driver) callCheck(ctx context.Context, id txnid.ID, q wire.OrphanQuery)
 	case slices.Contains(q.Skip, q.DecidedBy):
 		return "", errors.New(silentEarlier)
 	}
+	return d.checkAt(ctx, e.service, id, localcommit.Request{})
+}
+
+// checkAt sends a check to a service that has one.
+func (d *Driver) checkAt(ctx context.Context, service *txn.Service, id txnid.ID, request localcommit.Request) (localcommit.Result, error) {
 	var failure error
-	instances := lostcommits.CheckingInstances(e.service)
+	instances := lostcommits.CheckingInstances(service)
 	for failures := range uint32(max(len(instances), 1)) {
 		attempt, cancel := context.WithTimeout(ctx, orphanCheckTimeout/time.Duration(max(len(instances), 1)))
 		r, err := d.callService(attempt, &rm.Call{
 			Phase: rm.Do, Only: instances, Txn: id, Branch: 1, Shard: id.Shard(d.cfg.Shards),
 			Request: dispatch.Request{
-				Action: checkAction(e.service), Operations: [][]byte{localcommit.Request{}.Encode()}, Service: q.DecidedBy,
-				Generation: e.service.Generation, Failures: failures, Attempt: failures + 1,
+				Action: checkAction(service), Operations: [][]byte{request.Encode()}, Service: service.Name,
+				Generation: service.Generation, Failures: failures, Attempt: failures + 1,
 			},
 		})
 		cancel()

@@ -28,6 +28,7 @@ func TestEveryServiceNamedIsChecked(t *testing.T) {
 		{"submit", "ledger-b", "POST " + someTransaction + "/operations", `{"step":1,"operations":[` + op + `],` + lock + `}`},
 		{"submit", "ledger-b", "POST /v1/transactions:begin", `{"operations":[{"service":"ledger-a","when":"own"},{"service":"NAME","when":"own"}]}`},
 		{"submit", "ledger-b", "POST " + someTransaction + "/locks", `{"step":1,` + lock + `}`},
+		{"submit", "ledger-b", "POST " + someTransaction + "/check", `{"decided_by":"NAME","identity":"ab"}`},
 		{"register", "ledger-a", "PUT /v1/services/NAME", goodPut},
 		{"register", "ledger-a", "GET /v1/services/NAME", ""},
 		{"register", "ledger-a", "DELETE /v1/services/NAME", ""},

@@ -2,6 +2,8 @@ package server
 
 import (
 	"context"
+	"strings"
+	"testing"
 
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/protocol/wire"
@@ -15,4 +17,17 @@ func (f *fake) CheckOrphan(ctx context.Context, q wire.OrphanQuery) (wire.Orphan
 func (r *recorder) CheckOrphan(_ context.Context, q wire.OrphanQuery) (wire.OrphanCheck, error) {
 	check := wire.OrphanCheck{Ruling: localcommit.MustWait, Cause: wire.OrphanUnchecked, Service: q.DecidedBy, Error: "status 503"}
 	return check, r.record("CheckOrphan", q)
+}
+
+func TestJointCheckNeedsItsDecider(t *testing.T) {
+	s := newWithLogins(t, &fake{}, Logins{})
+	const check = "POST " + someTransaction + "/check"
+	for _, body := range []string{
+		`{"identity":"ab"}`, `{"decided_by":"pay","probe":true}`, `{"decided_by":"pay","identity":"a'b"}`,
+		`{"decided_by":"pay","identity":"` + strings.Repeat("a", 65) + `"}`,
+	} {
+		s.expect(t, 400, "register", check, body)
+	}
+	// An agent may register only its own service, but any service may decide its branches.
+	s.expect(t, 200, "register", check, `{"decided_by":"pay","identity":"ab"}`)
 }

@@ -39,6 +39,26 @@ const (
 	Unfinished   Cause = "unfinished"    // the check has decided, but COMMIT PREPARED or ROLLBACK PREPARED fails
 )
 
+// Explain describes the cause of a check at the service decider. failure says why the check was Silent.
+func (c Cause) Explain(decider, failure string) string {
+	switch c {
+	case Marked:
+		return "the database of " + decider + " has committed it"
+	case Unmarked:
+		return "the database that the agent of " + decider + " uses has not committed it, and no longer can"
+	case Open:
+		return "its transaction is still open in the database of " + decider
+	case Unregistered:
+		return "no agent that checks local commits is registered as " + decider
+	case Replaced:
+		return "the service " + decider + " is registered with another database"
+	case Unsupported:
+		return "not every instance of " + decider + " supports joint commits: upgrade all nodes, and all agents of that service"
+	default:
+		return decider + " cannot be checked (" + failure + ")"
+	}
+}
+
 // Ruling returns what a check with this cause allows. A branch waits for any obstacle to go away. A probe instead gets no
 // ruling if the configuration is wrong, which stops the joint commits of its application.
 func (c Cause) Ruling(probe bool) localcommit.Ruling {

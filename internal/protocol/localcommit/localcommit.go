@@ -26,11 +26,17 @@ func IsCheck(action string) bool { return action == PostgreSQLCheck || action ==
 // Request is the payload of a check. The call's forgotten_below holds for the service's prepared branches too.
 type Request struct {
 	VerifiedRun string `json:"verified_run,omitempty"` // as in a prepare
+
+	// Joint means that the id is that of a joint commit. No watermark deletes such a mark, so the result is never Forgotten.
+	// An agent that does not know this field may still respond with Forgotten, which decides nothing.
+	Joint bool `json:"joint,omitempty"`
+	// Probe means that an application is about to rely on the database for joint commits.
+	Probe bool `json:"probe,omitempty"`
 }
 
 // Encode returns r as JSON.
 func (r Request) Encode() []byte {
-	encoded, _ := json.Marshal(r) //nolint:errchkjson // a string cannot fail
+	encoded, _ := json.Marshal(r) //nolint:errchkjson // strings and booleans cannot fail
 	return encoded
 }
 

@@ -3,6 +3,7 @@ package wire
 import (
 	"fmt"
 
+	"github.com/assent-tx/assent/internal/protocol/joint"
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 )
 
@@ -11,6 +12,10 @@ type OrphanQuery struct {
 	ID        string
 	DecidedBy string   // as the branch has stored it; may be empty
 	Skip      []string // services that count as silent without a call
+
+	// Identity is set for a joint commit, and is that of DecidedBy. Probe then says that an application tests its setup.
+	Identity string
+	Probe    bool
 }
 
 // OrphanCheck is the response to an OrphanQuery.
@@ -20,11 +25,15 @@ type OrphanCheck struct {
 	Service string   // the deciding service, if it is known
 	Error   string   // why a database has not responded
 	Silent  []string // the services of those databases
+
+	Joint joint.Cause // what the check of a joint commit has found; empty for any other check
 }
 
 // Explanation says what has led to the ruling. It is empty if every database has responded, and none has a say.
 func (c *OrphanCheck) Explanation() string {
 	switch {
+	case c.Joint != "":
+		return c.Joint.Explain(c.Service, c.Error)
 	case c.Cause == OrphanMarked:
 		return "its local transaction has committed in the database of " + c.Service
 	case c.Cause == OrphanUnmarked:

@@ -113,11 +113,22 @@ func (b *Backend) NewChecker(query agentlink.Query) *Checker {
 }
 
 // Check returns what a transaction's row says. If the transaction has no row, Check inserts a row that says no.
-func (c *Checker) Check(ctx context.Context, transaction string) (localcommit.Result, error) {
+func (c *Checker) Check(ctx context.Context, transaction string, request localcommit.Request) (localcommit.Result, error) {
+	result, err := c.check(ctx, transaction, request.Joint)
+	if result == localcommit.Committed && request.Probe {
+		// Joint commits run no check, so no later call may come that would store the note.
+		err = c.storeNote(ctx)
+	} else if result == localcommit.Committed {
+		c.noteMarks(ctx)
+	}
+	return result, err
+}
+
+func (c *Checker) check(ctx context.Context, transaction string, joint bool) (localcommit.Result, error) {
 	if result, err := c.confirm(ctx, transaction); !errors.Is(err, store.ErrUnconfirmed) {
 		return result, err
 	}
-	if result, err := c.refuse(ctx, transaction); err != nil || result != "" {
+	if result, err := c.refuse(ctx, transaction, joint); err != nil || result != "" {
 		return result, err
 	}
 	return c.confirm(ctx, transaction) // the client may have committed meanwhile
@@ -133,7 +144,6 @@ func (c *Checker) confirm(ctx context.Context, transaction string) (localcommit.
 	case !found:
 		return "", store.ErrUnconfirmed
 	case committed:
-		c.noteMarks(ctx)
 		return localcommit.Committed, nil
 	}
 	return localcommit.RolledBack, nil
@@ -146,16 +156,21 @@ func (c *Checker) noteMarks(ctx context.Context) {
 	if c.noted.Swap(true) {
 		return
 	}
-	err := c.b.Write(ctx, "record that there are marks", c.b.Queries.InsertForgotten, store.MarksRow, c.b.FirstScope, c.b.Service)
-	if err != nil {
+	if err := c.storeNote(ctx); err != nil {
 		c.noted.Store(false)
 		c.b.Log.Debug("the next check will try again", "error", err)
 	}
 }
 
+func (c *Checker) storeNote(ctx context.Context) error {
+	return c.b.Write(ctx, "record that there are marks", c.b.Queries.InsertForgotten, store.MarksRow, c.b.FirstScope, c.b.Service)
+}
+
 // refuse tries to insert a row that says no. The result is Open if an uncommitted mark is in the way, and Forgotten if
 // the id is below the watermark. The result is empty if the transaction now has a row, even one that another call inserted.
-func (c *Checker) refuse(ctx context.Context, transaction string) (result localcommit.Result, err error) {
+//
+// The watermark does not apply to a joint commit, whose mark stays for as long as any of its branches is prepared.
+func (c *Checker) refuse(ctx context.Context, transaction string, joint bool) (result localcommit.Result, err error) {
 	b := c.b
 	err = b.DB.Transact(ctx, b.Bookkeeping, func(tx *sql.Tx) (commit bool, err error) {
 		inserted, err := c.table.Refuse(ctx, tx, transaction)
@@ -165,6 +180,9 @@ func (c *Checker) refuse(ctx context.Context, transaction string) (result localc
 		}
 		if err != nil || !inserted {
 			return false, err
+		}
+		if joint {
+			return true, nil
 		}
 		var watermark sql.NullString
 		err = tx.QueryRowContext(ctx, b.Queries.ReadForgottenAction, b.FirstScope, int64(protocol.RandA(transaction))).Scan(&watermark)

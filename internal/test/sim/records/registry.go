@@ -57,6 +57,7 @@ func (g *Generator) registration(name string) *txn.Service {
 	if len(v.Actions) > 0 && index%3 == 1 && g.State.Level() >= txn.LevelRuns {
 		v.Actions[0].OrderBy, v.Actions[0].RunURL = "rule", url
 	}
+	v.JointCommits = index%7 < 4 && g.State.Level() >= txn.LevelJointCommits
 	if index%5 == 0 {
 		v.Capabilities = txn.OnePhase
 	}

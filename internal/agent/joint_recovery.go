@@ -1,0 +1,201 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/assent-tx/assent/internal/protocol/joint"
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
+	"github.com/assent-tx/assent/internal/text/logging"
+)
+
+// An application normally ends the branches of its joint commits within milliseconds. If it dies first, the agent does:
+//
+//	a listing ──► the branches that the previous listing had too ──► one round for each decider: check, then end
+//
+// The wait for a second listing only spares applications that are alive, because a check makes a later mark fail. Safety
+// does not depend on it, nor on how old a listing or a result is. Every instance of a service may therefore recover at once.
+//
+// Rounds run beside each other and beside the listings, so a decider that does not respond delays only its own branches.
+
+const (
+	checksPerDecider = 4 // at a time
+	// jointFinishers limits the connections that end branches. Each may wait for a standby until databaseTimeout.
+	jointFinishers = 2
+)
+
+// jointBranches is the state of the recovery. The zero value is ready to use.
+type jointBranches struct {
+	mu     sync.Mutex
+	listed map[joint.Name]joint.Stuck // the last listing; Cause is empty until a round has failed to end the branch
+	busy   map[joint.Database]bool    // the deciders whose round is running
+}
+
+// update stores a listing. It returns the branches for a round of each decider that has none running, and notes those
+// rounds as running.
+func (j *jointBranches) update(branches []joint.Branch) map[joint.Database][]joint.Name {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	previous := j.listed
+	j.listed = make(map[joint.Name]joint.Stuck, len(branches))
+	for _, b := range branches {
+		state := previous[b.Name]
+		state.Branch = b
+		j.listed[b.Name] = state
+	}
+	rounds := map[joint.Database][]joint.Name{}
+	for name := range j.listed { // in random order, so that a branch whose check always fails cannot starve the others
+		if _, seen := previous[name]; seen && !j.busy[name.Decider] {
+			rounds[name.Decider] = append(rounds[name.Decider], name)
+		}
+	}
+	if j.busy == nil {
+		j.busy = map[joint.Database]bool{}
+	}
+	for decider := range rounds {
+		j.busy[decider] = true
+	}
+	return rounds
+}
+
+func (j *jointBranches) endRound(decider joint.Database) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	delete(j.busy, decider)
+}
+
+// record stores why a branch is still prepared. A nil obstacle means that the branch has ended.
+func (j *jointBranches) record(name joint.Name, o *obstacle) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if o == nil {
+		delete(j.listed, name)
+	} else if state, ok := j.listed[name]; ok {
+		state.Cause, state.Detail = o.cause, o.detail
+		j.listed[name] = state
+	}
+}
+
+// StuckJoint returns the branches of joint commits that the agent has tried to end, and that its last listing had. The
+// oldest comes first.
+func (a *Agent) StuckJoint() (stuck []joint.Stuck) {
+	j := &a.jointBranches
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	for _, state := range j.listed {
+		if state.Cause != "" {
+			stuck = append(stuck, state)
+		}
+	}
+	slices.SortFunc(stuck, func(x, y joint.Stuck) int { return cmp.Or(cmp.Compare(y.Age, x.Age), cmp.Compare(x.ID, y.ID)) })
+	return stuck
+}
+
+// obstacle is why a branch could not be ended.
+type obstacle struct {
+	cause  joint.Cause
+	detail string
+}
+
+// concernsDecider reports whether the other branches of the same decider would meet the same obstacle.
+func (o *obstacle) concernsDecider() bool {
+	return o != nil && (o.cause == joint.Silent || o.cause == joint.Unregistered || o.cause == joint.Replaced)
+}
+
+// jointRecovery ends the abandoned branches of one database.
+type jointRecovery struct {
+	*Agent
+	db        JointDatabase
+	finishers chan struct{} // a semaphore
+}
+
+func (a *Agent) recoverJointForever(ctx context.Context, db JointDatabase) {
+	r := &jointRecovery{Agent: a, db: db, finishers: make(chan struct{}, jointFinishers)}
+	var rounds sync.WaitGroup
+	defer rounds.Wait()
+	var failures logging.Streak
+	for {
+		// A ticker could fire twice in a row after a slow listing, and a healthy branch would then be in both listings.
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(a.settings.JointInterval):
+		}
+		if err := r.startRounds(ctx, &rounds); ctx.Err() == nil {
+			failures.Report(a.log, err, "cannot list the branches of joint commits; will retry")
+		}
+	}
+}
+
+func (r *jointRecovery) startRounds(ctx context.Context, rounds *sync.WaitGroup) error {
+	queryCtx, cancel := context.WithTimeout(ctx, databaseTimeout)
+	defer cancel()
+	branches, err := r.db.JointBranches(queryCtx)
+	if err != nil {
+		return err
+	}
+	var cluster string
+	if len(branches) > 0 {
+		if cluster, err = r.db.Cluster(queryCtx); err != nil {
+			return fmt.Errorf("read the cluster's name: %w", err)
+		}
+	}
+	for decider, names := range r.jointBranches.update(branches) {
+		rounds.Go(func() {
+			defer r.jointBranches.endRound(decider)
+			r.runRound(ctx, cluster, names)
+		})
+	}
+	return nil
+}
+
+// runRound tries to end branches that have the same decider. cluster is the one to which the database is bound.
+func (r *jointRecovery) runRound(ctx context.Context, cluster string, names []joint.Name) {
+	var shared atomic.Pointer[obstacle] // once it is set, the round sends no more checks
+	if other := names[0].Decider.Cluster; other != cluster {
+		shared.Store(&obstacle{joint.OtherCluster, "the branch belongs to the cluster " + other + ", which this database does not serve"})
+	}
+	var attempts errgroup.Group
+	attempts.SetLimit(checksPerDecider)
+	for _, name := range names {
+		attempts.Go(func() error {
+			o := shared.Load()
+			if o == nil {
+				if o = r.end(ctx, name); o.concernsDecider() {
+					shared.Store(o)
+				}
+			}
+			r.jointBranches.record(name, o)
+			return nil
+		})
+	}
+	_ = attempts.Wait() // no attempt returns an error
+}
+
+// end ends a branch as its check says, or returns why it cannot.
+func (r *jointRecovery) end(ctx context.Context, name joint.Name) *obstacle {
+	check, err := r.coord.checkJoint(ctx, name)
+	switch {
+	case err != nil:
+		return &obstacle{joint.Silent, err.Error()}
+	case check.Ruling != localcommit.MustCommit && check.Ruling != localcommit.MustRollBack:
+		return &obstacle{check.Cause, check.Explanation}
+	}
+	r.finishers <- struct{}{} // the holders give up when ctx ends
+	defer func() { <-r.finishers }()
+	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
+	defer cancel()
+	if err := r.db.FinishJoint(ctx, name, check.Ruling == localcommit.MustCommit); err != nil {
+		return &obstacle{joint.Unfinished, err.Error()}
+	}
+	r.log.Info("recovered a branch of a joint commit, which its application had left prepared",
+		"transaction", name.ID, "decided_by", name.Decider.Service, "ruling", string(check.Ruling))
+	return nil
+}
