@@ -45,6 +45,7 @@ class _Recording(Protocol):
         self.respond = respond or (lambda _: None)
         self.submissions: list[Recorded] = []
         self.by_key: dict[str | None, tuple[Recorded, View]] = {}
+        self.omitted: set[str] = set()
         self._since = datetime.now(UTC)
 
     async def outcome(self, key: str, deadline: Duration) -> KeyOutcome:
@@ -82,6 +83,7 @@ class _Rehearsal(LocalCommit):
     def _branches(self) -> list[View]:
         """Return one branch for each action, and one for all other operations of a service."""
         branches: dict[object, View] = {}
+        omitted, self._recording.omitted = self._recording.omitted, set()
         for index, op in enumerate(self._recorded.operations):
             try:
                 result = None if op.when == "after_commit" else self._recording.respond(op)
@@ -97,7 +99,7 @@ class _Rehearsal(LocalCommit):
             else:
                 branch = branches.setdefault(op.service, {"service": op.service, "state": "prepared", "results": []})
                 branch["results"].append(result)
-        return list(branches.values())
+        return [_without_results(each) if each["service"] in omitted else each for each in branches.values()]
 
     async def _mark(self, view: View) -> None:
         self._local.added.check_complete()
@@ -110,6 +112,11 @@ class _Rehearsal(LocalCommit):
         if self._recorded.idempotency_key:
             self._recording.by_key[self._recorded.idempotency_key] = self._recorded, view
         return transaction_of(view)
+
+
+def _without_results(branch: View) -> View:
+    kept = {name: value for name, value in branch.items() if name not in ("result", "results")}
+    return kept | {"results_omitted": True}
 
 
 class _ReservingRehearsal(_Rehearsal, ReserveFirst):
@@ -142,10 +149,14 @@ class _BaseRecorder(_BaseClient[Any]):
     def __init__(self, respond: Callable[[Operation], Any] | None = None):
         """`respond` returns an operation's result, or raises `Refusal` to abort the transaction."""
         self._io = self._io_class(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
-        self._protocol = _Recording(self._io, respond)
+        self._protocol = self._recording = _Recording(self._io, respond)
         self._local_commit = functools.partial(_Rehearsal, self._protocol)
         self._reserve_first = functools.partial(_ReservingRehearsal, self._protocol)
         self.submissions = self._protocol.submissions
+
+    def omit_next_results(self, service: str) -> None:
+        """Make the next submission's response lack the results of a service."""
+        self._recording.omitted.add(service)
 
 
 class Recorder(_BaseRecorder, Client[Any]):

@@ -44,6 +44,10 @@ _CHECK_INTERVAL = 1.0  # how often a transaction is checked for an abort
 _STEP_GRACE = 1.0  # how long a function may handle the abort that a step raises, before it is stopped
 _CANCELED_WAIT = 1.0  # how long a canceled call waits for its last request
 _HOOK_WAIT = 60.0
+_NO_RESULTS = (
+    "the response lacks the step's results: they are too large or too deeply nested, "
+    "or the step was retried after the commit"
+)
 NO_CONNECTION = "no connection to the own database became available in time: the pool may be too small"
 FORGOTTEN = ("NOT_FOUND", "ID_EXPIRED")
 _UNDONE = ("undone", "refused", "not_contacted", "dropped")
@@ -143,7 +147,7 @@ class Attempt:
             response = await self.request(verb, body, adds="step")
             results: list[Any] = response.get("results") or []
             if not self.abort() and (response.get("results_omitted") or len(results) != count):
-                raise Unanswered("the coordinator could not return the step's results")
+                raise Unanswered(_NO_RESULTS)
         except Rejected as error:
             if self.joiner and error.reason == "STEP_CONFLICT":  # an earlier join added other work, which would commit
                 self._failure = error
@@ -194,6 +198,8 @@ class Attempt:
             raise
         if abort := self.abort():
             raise abort
+        if not response.get("results"):
+            raise OutcomeUnknown(self.id, _NO_RESULTS)
         return response["results"][0]
 
     async def await_connection(self, arrived: Future[Any]) -> None:
