@@ -3,6 +3,7 @@ import { backoffMs } from "./deadline.js";
 import { messageOf, OutcomeUnknown, Rejected, UsageError } from "./errors.js";
 import { isObject, stringify } from "./json.js";
 import { Nodes, PATIENCE_MS, type Scope, type WrongCluster } from "./nodes.js";
+import { guardOmitted } from "./omitted.js";
 import { type NewWork, OverloadRetries, RetryBudget } from "./overload.js";
 import type { ConnectionOptions } from "./settings.js";
 import { parseObject, readRejection, retryDelayMs } from "./status.js";
@@ -177,6 +178,6 @@ export const isForgotten = (error: unknown): boolean =>
 /** Returns `body` if it is the transaction `id`, in a state that satisfies `ready`. */
 export function asTransaction(body: unknown, id: string, ready?: (t: Transaction) => boolean): Transaction | undefined {
   if (!isObject(body) || body.id !== id || typeof body.state !== "string") return undefined;
-  const t = body as unknown as Transaction;
+  const t = guardOmitted(body as unknown as Transaction);
   return !ready || ready(t) ? t : undefined;
 }

@@ -19,6 +19,8 @@ export const COMPLETION_MS = 1000;
 const MIN_COMPLETION_MS = 100;
 /** Longer than the minute after which the coordinator reports an undo as stuck. */
 const UNDO_MS = 90_000;
+const NO_RESULTS =
+  "the response lacks the step's results: they are too large or too deeply nested, or the step was retried after the commit";
 const POLL_MS = 1000;
 /** How long a function that gets the abort from a step can still use its own branch, for example to build its error. */
 const STEP_GRACE_MS = 1000;
@@ -169,8 +171,7 @@ export class Attempt implements Steps {
       },
     });
     if (isAborted(t)) throw this.#noteAbort(t);
-    if (t.state !== "active" || !Array.isArray(results) || results.length !== count)
-      throw new OutcomeUnknown(id, "the response lacks the results of the step");
+    if (t.state !== "active" || !Array.isArray(results) || results.length !== count) throw new OutcomeUnknown(id, NO_RESULTS);
     return { results, isReadOnly };
   }
 

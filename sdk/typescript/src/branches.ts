@@ -109,10 +109,14 @@ export class Branches<Db> {
     try {
       const sealed = await this.#lockWatcher.during(entered.watch, connection, async () => {
         const results = await connection.lend((db) => work(db, entered.result));
-        cached = results.some((result) => result !== undefined);
-        return reply(await connection.query("SELECT assent_v1.seal($1)", [cached ? stringify(results) : null]));
+        const hasResults = results.some((result) => result !== undefined);
+        return reply(await connection.query("SELECT assent_v1.seal($1)", [hasResults ? stringify(results) : null]));
       });
-      if (cached && sealed.prepare && sealed.body) this.#remember(branch, sealed.body);
+      // Also without results: a vote that is not cached says that its results are pending, which costs another call.
+      if (sealed.prepare && sealed.body) {
+        this.#remember(branch, sealed.body);
+        cached = true;
+      }
       await connection.query(sealed.prepare ?? "COMMIT");
       return sealed;
     } catch (error) {

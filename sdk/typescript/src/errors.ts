@@ -54,7 +54,7 @@ export class Rejected extends Error {
 /** The work is done: another call with the same idempotency key has committed, so this one has no value to return. */
 export class Replayed extends Error {
   override readonly name = "Replayed";
-  /** The transaction that committed. Once it is archived, it has no results. */
+  /** The transaction that committed. */
   readonly transaction: Transaction;
 
   constructor(transaction: Transaction) {
@@ -90,6 +90,28 @@ export class LocalCommitLost extends Error {
   constructor(id: string, abort: string) {
     super(`the local COMMIT succeeded, but ${abort}; check the local rows before you repeat the work`);
     this.id = id;
+  }
+}
+
+/** The program read results that the coordinator's response lacks. The transaction itself has not failed. */
+export class ResultsOmittedError extends Error {
+  override readonly name = "ResultsOmittedError";
+  readonly id: string;
+  /** Undefined if the response lacks all branches. */
+  readonly service: string | undefined;
+  /** If true, read the results from the service, and do not repeat the work. If false, the response was sent before the decision. */
+  readonly committed: boolean;
+
+  constructor(id: string, service: string | undefined, committed: boolean) {
+    const what = service ? `the results of "${service}"` : "its branches and their results";
+    super(
+      committed
+        ? `transaction ${id} has committed, but the response lacks ${what}: read them from the service, and do not repeat the work`
+        : `the response for transaction ${id} lacks ${what}`,
+    );
+    this.id = id;
+    this.service = service;
+    this.committed = committed;
   }
 }
 

@@ -2,6 +2,7 @@ import { type Api, isForgotten } from "./api.js";
 import { backoffMs } from "./deadline.js";
 import { Rejected } from "./errors.js";
 import type { Scope } from "./nodes.js";
+import { guardOmitted } from "./omitted.js";
 import { isCommitted, type Transaction } from "./transaction.js";
 
 const MAX_KEY_BYTES = 255;
@@ -25,7 +26,7 @@ export function lookUpKey(api: Api, scope: Scope, key: string): Promise<KeyOutco
     path: `/v1/transactions:outcome?idempotency_key=${encodeURIComponent(key)}`,
     accept: ({ state, transaction, known_since: since }) =>
       typeof state === "string" && typeof since === "string"
-        ? { state, transaction: transaction as Transaction | undefined, knownSince: new Date(since) }
+        ? { state, transaction: transaction ? guardOmitted(transaction as Transaction) : undefined, knownSince: new Date(since) }
         : undefined,
   });
 }
@@ -47,7 +48,7 @@ export function checkKey(key: unknown): string {
 /** Returns `body` if it is the committed holder of `key`, in place of the requested transaction `id`. */
 export function asHolder(body: object, id: string, key: string | undefined): Transaction | undefined {
   const t = body as Transaction;
-  return key && t.idempotency_key === key && t.id !== id && t.replayed && isCommitted(t) ? t : undefined;
+  return key && t.idempotency_key === key && t.id !== id && t.replayed && isCommitted(t) ? guardOmitted(t) : undefined;
 }
 
 /**
@@ -61,7 +62,7 @@ export async function awaitHolder(api: Api, scope: Scope, t: Transaction): Promi
       t = await api.get(scope, t.id);
       t.replayed = true;
     } catch (error) {
-      return isForgotten(error) ? { ...t, state: "committed" } : t;
+      return isForgotten(error) ? guardOmitted({ ...t, state: "committed" }) : t;
     }
   }
   return t;

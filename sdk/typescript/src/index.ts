@@ -11,7 +11,17 @@ export type {
   SubmitOptions,
 } from "./client-options.js";
 export type { Database, DatabaseOptions } from "./database.js";
-export { Aborted, LocalCommitLost, OutcomeUnknown, Refusal, Rejected, Replayed, TablesMissing, UsageError } from "./errors.js";
+export {
+  Aborted,
+  LocalCommitLost,
+  OutcomeUnknown,
+  Refusal,
+  Rejected,
+  Replayed,
+  ResultsOmittedError,
+  TablesMissing,
+  UsageError,
+} from "./errors.js";
 export type {
   ActionOptions,
   Call,

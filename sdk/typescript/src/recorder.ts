@@ -8,6 +8,7 @@ import { parse, stringify } from "./json.js";
 import type { Dialect, Local } from "./local.js";
 import { commitArguments, commitLocally, type Decider, dialectOf, type LocalWork } from "./local-commit.js";
 import { assertOutside } from "./nesting.js";
+import { guardOmitted } from "./omitted.js";
 import { type ReservedWork, ReserveFirst, reserveFirstArguments } from "./reserve-first.js";
 import { Slots } from "./slots.js";
 import type { Abort, Branch, Operation, Transaction } from "./transaction.js";
@@ -27,6 +28,10 @@ function unsupported(): Promise<never> {
   );
 }
 
+function withoutResults({ result: _result, results: _results, ...branch }: Branch): Branch {
+  return { ...branch, results_omitted: true };
+}
+
 /** Takes the place of the client in a unit test. The local work really commits, but its operations are only recorded. */
 export class Recorder<Db = never> extends Assent<Db> {
   /** The submissions of the local transactions that have committed, in order. */
@@ -36,6 +41,7 @@ export class Recorder<Db = never> extends Assent<Db> {
   readonly #createdAt = new Date();
   readonly #holders = new Map<string, Transaction>();
   #refusal: Abort | undefined;
+  #omitted = new Set<string>();
 
   override submit: Assent<Db>["submit"] = unsupported;
   override run: Assent<Db>["run"] = unsupported;
@@ -50,6 +56,11 @@ export class Recorder<Db = never> extends Assent<Db> {
   /** Makes the next submission abort as if `service` had refused its operation at `position`. */
   refuseNext(service: string, message: string, code?: string, position = 0): void {
     this.#refusal = { reason: "VOTED_NO", service, message, code, position };
+  }
+
+  /** Makes the next submission's response lack the results of `service`. */
+  omitNextResults(service: string): void {
+    this.#omitted.add(service);
   }
 
   override commit<LocalDb, T>(local: Local<LocalDb>, work: LocalWork<LocalDb, T>): Promise<T>;
@@ -111,17 +122,29 @@ export class Recorder<Db = never> extends Assent<Db> {
         const holder = key && this.#holders.get(key);
         if (holder) throw new Replayed({ ...holder, replayed: true });
         const refusal = this.#refusal;
+        const omitted = this.#omitted;
         this.#refusal = undefined;
+        this.#omitted = new Set();
         if (refusal) throw new Aborted(transaction.id, refusal);
         submission.operations.push(...operations.map((operation) => ({ ...operation }))); // without getters
-        transaction.branches = this.#branches(operations);
-        return { transaction, dialect, allowedMs: LONGEST_TIMER_MS };
+        transaction.branches = this.#branches(operations).map((branch) =>
+          omitted.has(branch.service) ? withoutResults(branch) : branch,
+        );
+        return { transaction: guardOmitted(transaction), dialect, allowedMs: LONGEST_TIMER_MS };
       },
       release: async (error) => error,
       confirm: async (failure) => {
         if (failure) throw failure.error;
         this.submissions.push(submission);
-        if (key) this.#holders.set(key, { ...transaction, state: "committed" });
+        if (key)
+          this.#holders.set(
+            key,
+            guardOmitted({
+              ...transaction,
+              state: "committed",
+              branches: transaction.branches?.map((branch) => ({ ...branch })),
+            }),
+          );
       },
     };
   }

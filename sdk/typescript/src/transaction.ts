@@ -30,7 +30,10 @@ export interface Transaction {
   id: string;
   state: "active" | "preparing" | "committing" | "committed" | "aborting" | "aborted" | (string & {});
   abort?: Abort;
+  /** With `results_omitted`, reading this throws `ResultsOmittedError`. */
   branches?: Branch[];
+  /** The response lacks the branches, because only the outcome of the idempotency key is still known. */
+  results_omitted?: boolean;
   labels?: Record<string, string>;
   idempotency_key?: string;
   /** A participant's outcome differs from the decision. */
@@ -60,10 +63,11 @@ export interface Branch {
   state: string;
   action?: string;
   when?: string;
-  /** The result of an action. */
+  /** The result of an action. Reading it throws `ResultsOmittedError` if the response lacks it. */
   result?: unknown;
-  /** The results of the operations, unless `results_omitted` is set. */
+  /** The results of the operations. Reading them throws `ResultsOmittedError` if the response lacks them. */
   results?: unknown[];
+  /** Unless this is set, `result` and `results` can be read. */
   results_omitted?: boolean;
   last_error?: string;
 }

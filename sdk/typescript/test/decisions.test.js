@@ -3,7 +3,9 @@ import assert from "node:assert/strict";
 import { text } from "node:stream/consumers";
 import { describe, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Assent, newId } from "@assent-tx/sdk";
+import { inspect } from "node:util";
+import { Assent, newId, ResultsOmittedError } from "@assent-tx/sdk";
+import { Recorder } from "@assent-tx/sdk/testing";
 import { COMPLETION_MS, completionLeftMs } from "../dist/attempt.js";
 import { listen } from "./support.js";
 
@@ -33,7 +35,7 @@ async function start(t, routes) {
     ...routes,
   };
   const server = await listen(async (request, response) => {
-    const route = /\w+$/.exec(request.url)[0];
+    const route = /[\da-f-]{36}$/.test(request.url) ? "get" : /(\w+)(\?.*)?$/.exec(request.url)[1];
     const body = { id: /[\da-f-]{36}/.exec(request.url)?.[0], ...JSON.parse((await text(request)) || "{}") };
     if (route !== "cluster" && route !== "heartbeat") log.push([route, body.wait].filter(Boolean).join(" "));
     const [status, reply] = (await handlers[route]?.(body)) ?? [200, {}];
@@ -167,4 +169,94 @@ test("a submission has time to wait for a service, and then its whole timeout", 
     },
   });
   assert.equal((await assent.submit([PAY], LONG)).state, "committed");
+});
+
+void describe("omitted results", () => {
+  const KEYED = { ...LONG, idempotencyKey: "cart/1" };
+  const FLAGGED = { service: "seats", state: "committed", results_omitted: true };
+  const WHOLE = { service: "cards", state: "done", action: "charge", result: "ch_1" };
+  const REPLAY = { id: newId(), state: "committed", idempotency_key: "cart/1", replayed: true };
+  const THIN = { ...REPLAY, branches: [], results_omitted: true };
+  const replayOf = (call) => (assent) => call(assent, KEYED).then(assert.fail, (error) => (inspect(error), error.transaction));
+  const LOOKUPS = {
+    submit: (assent) => assent.submit([PAY], KEYED),
+    get: (assent) => assent.get(REPLAY.id),
+    rollback: (assent) => assent.rollback(REPLAY.id),
+    outcome: async (assent) => (await assent.outcome("cart/1")).transaction,
+    ...Object.fromEntries(Object.entries(CALLS).map(([name, call]) => [name, replayOf(call)])),
+  };
+
+  async function lookUp(t, how, view) {
+    const respond = () => [200, view];
+    const outcome = () => [200, { state: "committed", transaction: view, known_since: "2026-01-01T00:00:00Z" }];
+    const { assent } = await start(t, { transactions: respond, begin: respond, get: respond, rollback: respond, outcome });
+    return LOOKUPS[how](assent);
+  }
+
+  test("fail only at the flagged branch", async (t) => {
+    const branches = [FLAGGED, WHOLE, { ...FLAGGED, results: ["without payloads"] }];
+    const { assent } = await start(t, { transactions: state("committed", { branches }) });
+    const transaction = await assent.submit([PAY]);
+    const [seats, cards, trimmed] = transaction.branches;
+    const expected = { id: transaction.id, service: "seats", committed: true, message: /has committed.*"seats".*do not repeat/ };
+    assert.throws(() => seats.results, ResultsOmittedError);
+    assert.throws(() => seats.result, expected);
+    assert.deepEqual([cards.result, trimmed.results], ["ch_1", ["without payloads"]]);
+  });
+
+  for (const how of Object.keys(LOOKUPS)) {
+    test(`fail in the earlier transaction that ${how} finds`, async (t) => {
+      const [seats] = (await lookUp(t, how, { ...REPLAY, branches: [FLAGGED] })).branches;
+      assert.throws(() => seats.results, { name: "ResultsOmittedError", service: "seats" });
+      const thin = await lookUp(t, how, THIN);
+      assert.throws(() => thin.branches, { name: "ResultsOmittedError", id: REPLAY.id, service: undefined, committed: true });
+    });
+  }
+
+  test("do not keep a transaction from being printed, compared, copied, serialized or redacted", async (t) => {
+    const flagged = { ...REPLAY, branches: [FLAGGED] };
+    for (const [view, expected] of [
+      [flagged, flagged],
+      [THIN, { ...REPLAY, results_omitted: true }],
+    ]) {
+      const transaction = await lookUp(t, "get", view);
+      assert.equal(inspect(transaction), inspect(expected));
+      for (const copy of [transaction, { ...transaction }, structuredClone(transaction), JSON.parse(JSON.stringify(transaction))])
+        assert.deepEqual(copy, expected);
+      transaction.branches = "redacted";
+      assert.equal(transaction.branches, "redacted");
+    }
+  });
+
+  for (const name of ["active", "committed"]) {
+    test(`fail a step whose transaction is ${name}`, async (t) => {
+      const operations = ({ id }) => [200, { transaction: { id, state: name }, results_omitted: true }];
+      const { assent, log } = await start(t, { operations });
+      await assert.rejects(
+        assent.run(LONG, (tx) => tx.now("seats", {})),
+        (error) => error.name === "Aborted" && /too large.*retried after the commit/.test(error.cause.message),
+      );
+      assert.deepEqual(log, ["begin", "operations", "rollback"]);
+    });
+  }
+
+  test("can be scripted for a recorder's next submission", async () => {
+    const recorder = new Recorder();
+    recorder.resultOf = ({ service }) => service;
+    const commit = (callback, options = {}) =>
+      recorder.commit(local, options, (_db, operations) => {
+        operations.push(PAY, { service: "cards", action: "charge", payload: 1 });
+        operations.beforeCommit(callback);
+      });
+    const seen = [];
+    const read = ({ branches }) => [seen.push(branches[1].result), seen.push(branches[0].results)];
+    recorder.omitNextResults("bank");
+    await assert.rejects(commit(read), { name: "ResultsOmittedError", service: "bank", committed: false });
+    await commit(read);
+    assert.deepEqual([seen, recorder.submissions.length], [["cards", "cards", ["bank"]], 1]);
+    recorder.omitNextResults("bank");
+    await commit(inspect, KEYED);
+    const { transaction } = await recorder.outcome("cart/1");
+    assert.throws(() => transaction.branches[0].results, { name: "ResultsOmittedError", committed: true });
+  });
 });

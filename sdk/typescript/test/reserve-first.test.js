@@ -31,7 +31,7 @@ import { z } from "zod";
 import { PrismaClient as MysqlClient } from "./prisma/dist/generated/mysql/client.js";
 import { PrismaClient } from "./prisma/dist/generated/prisma/client.js";
 import { charge, insert, localKysely, localTypeorm, NEST, perform, scenariosFor, Undo, undo } from "./scenarios.js";
-import { createDatabase, gate, listen, matrix, serverUrl, until } from "./support.js";
+import { createDatabase, gate, listen, matrix, omittingProxy, serverUrl, until } from "./support.js";
 
 const LONG = { timeoutMs: 240_000, idleTimeoutMs: 240_000 };
 const TABLE = "CREATE TABLE line (n int PRIMARY KEY)";
@@ -185,6 +185,32 @@ for (const [engine, orm] of EACH) {
       const id = randomUUID();
       const work = (db, { branches, mark }) => write(locals[engine][orm])(db).then(() => [branches[0].results[0], mark]);
       assert.deepEqual(await order(locals[engine][orm], { id, work }), [`charge/${id}`, undefined]);
+    });
+
+    test("reading omitted results rolls back, also in beforeCommit, and ignoring them does not", async (t) => {
+      const local = locals[engine][orm];
+      const proxy = await omittingProxy(coordinator.url);
+      const client = new Assent({ endpoints: proxy.url });
+      t.after(() => client.close());
+      t.after(proxy.close);
+      const read = ({ branches }) => branches[0].results;
+      const expected = { name: "ResultsOmittedError", service: "bank", committed: false };
+      const writeAnd = (use) => (db, transaction) => write(local)(db).then(() => use(transaction));
+      await assertFails(local, writeAnd(read), expected, { client });
+
+      const id = randomUUID();
+      const commit = (use) =>
+        client.commit(local, LONG, async (db, operations) => {
+          await write(local)(db);
+          operations.push(...payment(id));
+          operations.beforeCommit(use);
+        });
+      const stored = async () => [await payments(id), (await servers[engine].query("SELECT n FROM line")).length];
+      await assert.rejects(commit(read), expected);
+      assert.deepEqual(await stored(), [0, 0]);
+      await commit((transaction) => JSON.stringify(transaction));
+      assert.deepEqual(await stored(), [1, 1]);
+      assert.ifError((await audit(local, writeAnd(structuredClone), { client })).error);
     });
 
     test("messages follow the commits, not the submissions", async () => {

@@ -62,8 +62,11 @@ export async function listen(handler, server = createServer()) {
   return { server, port, url: `http://127.0.0.1:${port}`, close: () => server.close().closeAllConnections() };
 }
 
-/** Forwards requests to the coordinator. It drops a transaction's request, or its response, if `drops` returns true. */
-export function lossyProxy(url, drops) {
+/**
+ * Forwards requests to the coordinator. It drops a transaction's request, or its response, if `drops` returns true.
+ * Each response's text passes through `edit`.
+ */
+export function lossyProxy(url, drops, edit = (text) => text) {
   return listen(async (request, response) => {
     const step = /transactions$|begin$|operations$|commit$/.exec(request.url)?.[0];
     try {
@@ -74,11 +77,21 @@ export function lossyProxy(url, drops) {
       const reply = await fetch(url + request.url, { method, headers, ...(body.length > 0 && { body }) });
       const text = await reply.text();
       if (step && drops(step)) return;
-      response.writeHead(reply.status, { "assent-cluster": reply.headers.get("assent-cluster") }).end(text);
+      response.writeHead(reply.status, { "assent-cluster": reply.headers.get("assent-cluster") }).end(edit(text));
     } catch (error) {
       response.destroy(error);
     }
   });
+}
+
+/** Forwards requests to the coordinator, and omits all results, as a new leader does with large ones. */
+export function omittingProxy(url) {
+  const omit = (_name, value) => (value?.results ? { ...value, results: undefined, results_omitted: true } : value);
+  return lossyProxy(
+    url,
+    () => false,
+    (text) => JSON.stringify(JSON.parse(text), omit),
+  );
 }
 
 /** Returns a function that registers a cleanup. Unlike the hooks of `t.after`, these run in reverse order. */
