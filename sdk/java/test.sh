@@ -44,8 +44,12 @@ example() { # MAJOR_VERSION_OF_SPRING_BOOT
   maven compile dependency:build-classpath -Dmdep.outputFile=classpath
   java "${quick[@]}" -cp "$(classpath)" $programs.Servers java "${quick[@]}" -cp "target/classes:$(cat classpath)" shop.Shop | tee output
   grep -E '^orders?[ :]' output | diff - <(grep -E '^orders?[ :]' "$sdk/../../docs/guides/java.md")
-  java "${quick[@]}" -cp "$sdk/integration/target/test-classes:$(cat classpath)" io.github.assenttx.PayloadCorpus "$1" >payloads
-  diff "$sdk/integration/src/test/resources/payloads-boot$1.txt" payloads
+  payloads "$1" classpath
+}
+
+payloads() { # MAJOR_VERSION_OF_SPRING_BOOT CLASS_PATH_FILE
+  java "${quick[@]}" -cp "$sdk/integration/target/test-classes:$(cat "$2")" io.github.assenttx.PayloadCorpus "$1" |
+    diff "$sdk/integration/src/test/resources/payloads-boot$1.txt" -
 }
 
 # If the oldest libraries yield the same classes, the jars use nothing that those libraries lack. The example reaches too little to show that.
@@ -99,7 +103,14 @@ check maven package $variant
 [ ! -e "$tmp/failed" ]
 
 if [ $# -eq 0 ]; then
-  { check install_jars; check example 4; check example 3; check same_classes_on_boot3; check ../check-api.sh java ./api.sh; } &
+  {
+    check install_jars
+    check example 4
+    check example 3
+    check payloads 4 integration/target/classpath # which has the latest Jackson
+    check same_classes_on_boot3
+    check ../check-api.sh java ./api.sh
+  } &
 fi
 check conform participant SpringProgram &
 check conform client JdbcProgram

@@ -5,12 +5,17 @@ import java.util.List;
 import org.jspecify.annotations.Nullable;
 import tools.jackson.core.JacksonException;
 import tools.jackson.databind.BeanDescription;
+import tools.jackson.databind.DeserializationConfig;
+import tools.jackson.databind.DeserializationContext;
 import tools.jackson.databind.DeserializationFeature;
 import tools.jackson.databind.ObjectMapper;
 import tools.jackson.databind.ObjectReader;
 import tools.jackson.databind.SerializationConfig;
+import tools.jackson.databind.ValueDeserializer;
+import tools.jackson.databind.deser.ValueDeserializerModifier;
+import tools.jackson.databind.deser.jdk.NumberDeserializers;
+import tools.jackson.databind.deser.std.DelegatingDeserializer;
 import tools.jackson.databind.exc.InvalidDefinitionException;
-import tools.jackson.databind.json.JsonMapper;
 import tools.jackson.databind.module.SimpleModule;
 import tools.jackson.databind.ser.BeanPropertyWriter;
 import tools.jackson.databind.ser.ValueSerializerModifier;
@@ -21,14 +26,13 @@ public final class Jackson3Codec implements Codec {
   private final ObjectReader reader;
 
   public Jackson3Codec() {
-    this(new JsonMapper());
+    this(new ObjectMapper());
   }
 
   public Jackson3Codec(ObjectMapper mapper) {
-    // Other subclasses of ObjectMapper may not support rebuild.
-    this.mapper = mapper instanceof JsonMapper json
-        ? json.rebuild().addModule(new SimpleModule("assent").setSerializerModifier(new Jackson2TreeCheck())).build() : mapper;
-    this.reader = mapper.reader()
+    this.mapper = mapper.rebuild().addModule(new SimpleModule("assent")
+        .setSerializerModifier(new Jackson2TreeCheck()).setDeserializerModifier(new MissingPrimitiveCheck())).build();
+    this.reader = this.mapper.reader()
         .without(DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES, DeserializationFeature.ACCEPT_FLOAT_AS_INT)
         .with(DeserializationFeature.FAIL_ON_NULL_FOR_PRIMITIVES, DeserializationFeature.USE_BIG_DECIMAL_FOR_FLOATS);
   }
@@ -50,6 +54,33 @@ public final class Jackson3Codec implements Codec {
       throw new IllegalStateException(e.getOriginalMessage(), e);
     } catch (JacksonException e) {
       throw new IllegalArgumentException(e.getOriginalMessage(), e);
+    }
+  }
+
+  /** Newer versions of Jackson 3 pass zero to a constructor for a missing primitive, despite FAIL_ON_NULL_FOR_PRIMITIVES. */
+  @SuppressWarnings("serial")
+  private static final class MissingPrimitiveCheck extends ValueDeserializerModifier {
+    @Override
+    public ValueDeserializer<?> modifyDeserializer(DeserializationConfig config, BeanDescription.Supplier bean,
+        ValueDeserializer<?> found) {
+      boolean isBuiltIn = found.getClass().getEnclosingClass() == NumberDeserializers.class;
+      return isBuiltIn && bean.getBeanClass().isPrimitive() ? new MissingAsNull(found) : found;
+    }
+  }
+
+  private static final class MissingAsNull extends DelegatingDeserializer {
+    MissingAsNull(ValueDeserializer<?> primitive) {
+      super(primitive);
+    }
+
+    @Override
+    protected ValueDeserializer<?> newDelegatingInstance(ValueDeserializer<?> primitive) {
+      return new MissingAsNull(primitive);
+    }
+
+    @Override
+    public Object getAbsentValue(DeserializationContext context) {
+      return getNullValue(context);
     }
   }
 

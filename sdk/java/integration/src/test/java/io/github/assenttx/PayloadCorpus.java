@@ -42,7 +42,7 @@ import org.springframework.context.annotation.AnnotationConfigApplicationContext
 
 /**
  * Prints how a range of payloads is written and read, with each codec that an application gets. The argument is the major version of
- * Spring Boot on the class path, which test.sh takes from the example so that the published POMs decide which Jackson is present.
+ * Spring Boot on the class path. With the example's class path, the published POMs decide which Jackson is present.
  *
  * <p>The output must equal payloads-boot3.txt or payloads-boot4.txt, which were printed with the jars of 0.15.0. If a payload's bytes
  * changed, a retry with the same idempotency key would conflict after an upgrade. So add lines to those files, but never change one.

@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.JsonNodeFactory;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import org.junit.jupiter.api.Test;
@@ -14,6 +15,22 @@ import org.springframework.boot.SpringBootVersion;
 /** Tests the default codec. Under Spring Boot 4, both versions of Jackson are on the class path. */
 class PayloadsTest {
   record Order(JsonNode details) {}
+
+  record Primitives(boolean a, byte b, char c, short d, int e, long f, float g, double h, Long optional) {}
+
+  @Test
+  void missingPrimitiveIsNotTakenForZero() {
+    Payloads payloads = new Payloads(null);
+    Primitives value = new Primitives(true, (byte) 1, 'c', (short) 2, 3, 4, 5, 6, null);
+    Map<String, Json> members = new HashMap<>(payloads.encode(value).members());
+    members.remove("optional");
+    assertEquals(value, payloads.decode(Json.of(members), Primitives.class));
+    for (String name : members.keySet()) {
+      Map<String, Json> others = new HashMap<>(members);
+      others.remove(name);
+      assertThrows(IllegalArgumentException.class, () -> payloads.decode(Json.of(others), Primitives.class), name);
+    }
+  }
 
   @Test
   void treeOfJackson2IsNeverWrittenAsABean() {
