@@ -379,7 +379,7 @@ final class Attempt {
   private Json operate(Json body, int count) {
     Json response = step("/operations", body, json -> json.get("transaction"));
     if (response.get("results").elements().size() != count || response.get("results_omitted").isTrue()) {
-      throw poison("the coordinator cannot return its results");
+      throw poison("its results are too large or too deeply nested, or it was retried after the commit");
     }
     return response;
   }

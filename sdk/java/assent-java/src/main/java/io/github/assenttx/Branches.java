@@ -99,7 +99,7 @@ final class Branches {
         local.flush(!request.get("headers").isNull()); // only an action has headers
         Json sealed = local.seal(empty ? null : Json.of(results));
         watch.stop();
-        return complete(local, key, sealed, empty);
+        return complete(local, key, sealed);
       } catch (Exception e) {
         failure = e;
       } finally {
@@ -113,14 +113,13 @@ final class Branches {
     return reply;
   }
 
-  private Json complete(LocalWork local, String key, Json reply, boolean empty) throws SQLException {
+  private Json complete(LocalWork local, String key, Json reply) throws SQLException {
     if (reply.get("prepare").isNull()) {
       local.commit();
       return reply;
     }
-    if (!empty) {
-      votes.put(key, reply.get("body").string());
-    }
+    // Also without results: a vote that is not cached says that its results are pending, which costs another call.
+    votes.put(key, reply.get("body").string());
     try {
       local.prepare(reply.get("prepare").string());
     } catch (SQLException e) {

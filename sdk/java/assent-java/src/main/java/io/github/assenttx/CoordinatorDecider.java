@@ -80,8 +80,7 @@ final class CoordinatorDecider implements Decider {
   public Transaction check(boolean succeeded, Deadline deadline) {
     String known = Objects.requireNonNull(id);
     if (succeeded && background != null && background.start(session, known)) {
-      Transaction ready = Transaction.of(prepared);
-      return new Transaction(known, "committing", null, ready.branches(), ready.labels(), ready.hazard());
+      return Transaction.of(prepared, "committing");
     }
     try {
       return Transaction.of(session.decide(known, waitFor, deadline));

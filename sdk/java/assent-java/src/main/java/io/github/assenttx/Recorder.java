@@ -3,9 +3,11 @@ package io.github.assenttx;
 import java.time.Instant;
 import java.util.ArrayList;
 import java.util.HashMap;
+import java.util.HashSet;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.function.Function;
 import org.jspecify.annotations.Nullable;
 
@@ -17,6 +19,7 @@ public final class Recorder {
   private final Instant createdAt = Instant.now();
   private final List<Submission> submissions = new ArrayList<>();
   private final Map<String, Json> holders = new HashMap<>();
+  private final Set<String> omitted = new HashSet<>();
   private Function<Operation, @Nullable Object> results = operation -> null;
   private @Nullable Function<String, AbortedException> refusal;
 
@@ -40,6 +43,11 @@ public final class Recorder {
     results = resultOf;
   }
 
+  /** Makes the next submission's response lack the results of the service. */
+  public synchronized void omitNextResults(String service) {
+    omitted.add(service);
+  }
+
   /** Makes the next submission abort as if the service had refused its first operation. */
   public synchronized void refuseNext(String service, Refusal reason) {
     refuseNext(service, 0, reason);
@@ -60,6 +68,8 @@ public final class Recorder {
     }
     Function<String, AbortedException> abort = refusal;
     refusal = null;
+    Set<String> lacking = Set.copyOf(omitted);
+    omitted.clear();
     if (abort != null) {
       throw abort.apply(id);
     }
@@ -67,8 +77,12 @@ public final class Recorder {
     for (Operation operation : submission.operations) {
       groups.computeIfAbsent(operation.actionName() == null ? operation.service() : operation, key -> new ArrayList<>()).add(operation);
     }
-    List<Json> branches = groups.values().stream().map(group -> Json.object("service", group.get(0).service(), "state", "prepared",
-        "results", group.stream().map(operation -> payloads.encode(results.apply(operation))).toList())).toList();
+    List<Json> branches = groups.values().stream().map(group -> {
+      String service = group.getFirst().service();
+      List<Json> values = group.stream().map(operation -> payloads.encode(results.apply(operation))).toList();
+      return lacking.contains(service) ? Json.object("service", service, "state", "prepared", "results_omitted", true)
+          : Json.object("service", service, "state", "prepared", "results", values);
+    }).toList();
     return Json.object("id", id, "state", "preparing", "branches", branches, "labels", submission.labels);
   }
 

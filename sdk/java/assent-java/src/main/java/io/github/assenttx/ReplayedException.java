@@ -15,7 +15,7 @@ public final class ReplayedException extends RuntimeException {
     this.view = view.toString();
   }
 
-  /** Returns the transaction that committed. Once it is archived, it has no results. */
+  /** Returns the transaction that committed. */
   public Transaction transaction() {
     return Transaction.of(Json.parse(view));
   }

@@ -25,6 +25,7 @@ import io.github.assenttx.Refusal;
 import io.github.assenttx.Registration;
 import io.github.assenttx.RejectedException;
 import io.github.assenttx.ReplayedException;
+import io.github.assenttx.ResultsOmittedException;
 import io.github.assenttx.Transaction;
 import io.github.assenttx.TxOptions;
 import io.github.assenttx.spring.AssentAutoConfiguration;
@@ -49,6 +50,7 @@ import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.Consumer;
 import java.util.stream.IntStream;
 import javax.sql.DataSource;
 import org.junit.jupiter.api.AfterAll;
@@ -79,6 +81,7 @@ class ReserveFirstTest {
   /** With these timeouts, only the SDK's own request can cancel an operation before the test ends. */
   private static final TxOptions PATIENT = TxOptions.defaults().timeout(Duration.ofMinutes(10)).idleTimeout(Duration.ofMinutes(10));
   private static final Work NEVER = (db, reserved) -> fail("the function has run");
+  private static final Consumer<Transaction> READ = transaction -> transaction.branches().getFirst().results();
   private static final int REFUSED = -1;
   private static final String MARIADB_NAME = "java_" + UUID.randomUUID().toString().replace("-", "");
   /** The payloads of the delivered messages. */
@@ -100,6 +103,11 @@ class ReserveFirstTest {
 
   interface Work {
     void run(Connection db, Transaction reserved) throws Exception;
+  }
+
+  /** Stores order 1 with its operation, and passes the transaction to {@code use} before the COMMIT. */
+  interface Placement {
+    void place(Shop shop, Operation operation, Consumer<Transaction> use) throws Exception;
   }
 
   @BeforeAll
@@ -223,6 +231,31 @@ class ReserveFirstTest {
       return order(PATIENT, number, (db, reserved) -> insert(db, number));
     }
 
+    void reserveAndUse(Operation operation, Consumer<Transaction> use) throws Exception {
+      reserve(PATIENT, List.of(operation), (db, reserved) -> {
+        insert(db, 1);
+        use.accept(reserved);
+      });
+    }
+
+    void commitAndUse(Operation operation, Consumer<Transaction> use) throws Exception {
+      if (adapter == Adapter.JDBC) {
+        assent().commit(service, source, (db, added) -> {
+          insert(db, 1);
+          added.add(operation);
+          added.beforeCommit(use::accept);
+          return null;
+        });
+        return;
+      }
+      LocalCommits commits = context.getBean(LocalCommits.class);
+      new TransactionTemplate(manager).executeWithoutResult(status -> {
+        new JdbcTemplate(source).update("INSERT INTO line VALUES (1)");
+        commits.add(operation);
+        commits.beforeCommit(use::accept);
+      });
+    }
+
     void add(Operation operation) throws SQLException {
       if (adapter == Adapter.JDBC) {
         Operations.current().add(operation);
@@ -311,6 +344,23 @@ class ReserveFirstTest {
       shop.reserve(PATIENT, event(1), (db, reserved) -> insert(db, 1));
       assertEquals(List.of(1), shop.stored());
       assertEquals(1, recorder.submissions().size());
+    }
+  }
+
+  @ParameterizedTest
+  @EnumSource
+  void recorderOmitsTheNextResults(Adapter adapter) throws Exception {
+    Recorder recorder = new Recorder();
+    try (Shop shop = new Shop(adapter, "shop-db", Map.of(), recorder)) {
+      for (Placement placement : List.<Placement>of(Shop::reserveAndUse, Shop::commitAndUse)) {
+        shop.clear();
+        recorder.omitNextResults("bank");
+        assertThrows(ResultsOmittedException.class, () -> placement.place(shop, debit(1).getFirst(), READ));
+        assertEquals(List.of(), shop.stored());
+        placement.place(shop, debit(1).getFirst(), READ);
+        assertEquals(List.of(1), shop.stored());
+      }
+      assertEquals(2, recorder.submissions().size());
     }
   }
 
