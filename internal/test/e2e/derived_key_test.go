@@ -20,9 +20,10 @@ func (r *release) derivesKeys() bool { return r.commit == "9383e7b8" }
 func TestHeaderPaysOnceAcrossADirectUpgrade(t *testing.T) {
 	eachRelease(t, (*release).derivesKeys, func(t *testing.T, r *release) {
 		const headers = 16
+		old := must(t, r.assent) // before the operator's time starts
 		o := newOperator(t)
 		// With four nodes and three voters, some node has no replica of some shard.
-		c, err := serveproc.NewPlainCluster(must(t, r.assent), t.TempDir(), 4, "--shards", "2")
+		c, err := serveproc.NewPlainCluster(old, t.TempDir(), 4, "--shards", "2")
 		testkit.NoError(t, err)
 		t.Cleanup(c.Close)
 		testkit.NoError(t, c.Start(o.ctx))
