@@ -40,6 +40,12 @@
       <version>${hikari.version}</version>
       <optional>true</optional>
     </dependency>
+    <dependency>
+      <groupId>jakarta.transaction</groupId>
+      <artifactId>jakarta.transaction-api</artifactId>
+      <version>2.0.1</version>
+      <optional>true</optional>
+    </dependency>
   </dependencies>
 
   <build>

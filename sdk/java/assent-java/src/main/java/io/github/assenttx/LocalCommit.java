@@ -42,7 +42,7 @@ public final class LocalCommit {
     this.payloads = payloads;
     this.service = service;
     this.connection = connection;
-    this.added = new Operations(connection, payloads, asksDatabase);
+    this.added = new Operations(asksDatabase ? connection : null, payloads);
     this.failFast = failFast;
     this.lateConstraints = lateConstraints;
   }
@@ -99,23 +99,31 @@ public final class LocalCommit {
       markReserved(reserved);
       return true;
     }
-    List<Operation> operations = added.close();
-    TxOptions options = added.options();
+    Json response = submitAdded(added, flush);
+    if (response != null) {
+      writeMark(response);
+    }
+    return response != null;
+  }
+
+  /** Submits the operations that have survived, and runs their callbacks. Returns the response with the mark, or null if none is left. */
+  @Nullable Json submitAdded(Operations source, Runnable flush) throws SQLException {
+    List<Operation> operations = source.close();
+    TxOptions options = source.options();
     if (operations.isEmpty() && options == null) {
-      return false;
+      return null;
     }
     TxOptions actual = Objects.requireNonNullElse(options, TxOptions.defaults());
     Json response = submit(actual, operations);
-    if (!added.callbacks().isEmpty()) {
+    if (!source.callbacks().isEmpty()) {
       Deadline end = Deadline.after(ReservedCommit.timeForMark(response, actual.idleTimeout));
       callbackLimit = new Expiry(connection, service, response, actual);
       callbackLimit.call(end, () -> {
-        runCallbacks(Transaction.of(response), flush);
+        runCallbacks(source, Transaction.of(response), flush);
         return true;
       });
     }
-    writeMark(response);
-    return true;
+    return response;
   }
 
   /** The wait for the outcome gets a new deadline, because the earlier waits and the function may have used up the first. */
@@ -155,13 +163,13 @@ public final class LocalCommit {
   }
 
   /** A rollback to an earlier savepoint removes this one, and so does the end of the transaction. */
-  private void runCallbacks(Transaction transaction, Runnable flush) throws SQLException {
+  private void runCallbacks(Operations source, Transaction transaction, Runnable flush) throws SQLException {
     Sql.execute(connection, "SAVEPOINT assent_submitted");
-    for (Operations.Callback callback : added.callbacks()) {
+    for (Operations.Callback callback : source.callbacks()) {
       callback.accept(transaction);
     }
     flush.run();
-    added.checkUnchanged();
+    source.checkUnchanged();
     try {
       Sql.execute(connection, "RELEASE SAVEPOINT assent_submitted");
     } catch (SQLException e) {
@@ -172,7 +180,7 @@ public final class LocalCommit {
     }
   }
 
-  private void writeMark(Json response) throws SQLException {
+  void writeMark(Json response) throws SQLException {
     if (!response.get("mark").isObject()) { // from a recorder
       return;
     }

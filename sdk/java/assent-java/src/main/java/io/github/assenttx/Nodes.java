@@ -41,6 +41,10 @@ final class Nodes {
     this.urls = urls;
   }
 
+  List<URI> urls() {
+    return urls;
+  }
+
   int size() {
     return urls.size();
   }

@@ -56,6 +56,11 @@ public final class Operation {
     return payload;
   }
 
+  /** Returns whether the operation is known to run only after the commit. */
+  boolean isMessage() {
+    return "after_commit".equals(fields.get("when"));
+  }
+
   Operation with(String field, @Nullable Object value) {
     if (value == null) {
       return this;

@@ -16,7 +16,8 @@ import org.jspecify.annotations.Nullable;
 public final class Operations {
   private static final ThreadLocal<@Nullable Operations> CURRENT = new ThreadLocal<>();
 
-  private final Connection connection;
+  /** Null if no database is asked about savepoints. */
+  private final @Nullable Connection connection;
   private final Payloads payloads;
   private final List<Addition> additions = new ArrayList<>();
   /** The number of records before each savepoint that was reported. */
@@ -35,10 +36,9 @@ public final class Operations {
 
   private record Addition(int record, List<Operation> operations, @Nullable TxOptions options, @Nullable Callback callback) {}
 
-  Operations(Connection connection, Payloads payloads, boolean asksDatabase) {
+  Operations(@Nullable Connection connection, Payloads payloads) {
     this.connection = connection;
     this.payloads = payloads;
-    this.records = asksDatabase ? null : Records.NONE;
   }
 
   /**
@@ -109,9 +109,14 @@ public final class Operations {
 
   private Records records() throws SQLException {
     if (records == null) {
-      records = Records.of(connection);
+      records = connection == null ? Records.NONE : Records.of(connection);
     }
     return records;
+  }
+
+  /** Returns whether anything has been added, even if a rollback has dropped it since. */
+  boolean isUsed() {
+    return recordCount > 0;
   }
 
   void savepoint(Object savepoint) {

@@ -25,7 +25,26 @@ final class Sql {
   private static final int MYSQL_NO_SUCH_SAVEPOINT = 1305;
   private static final Pattern TABLE = Pattern.compile("assent_(outcome|action|watermark|cluster)");
 
+  /** Work on a connection. */
+  @FunctionalInterface
+  interface Work<T> {
+    T call() throws SQLException;
+  }
+
   private Sql() {}
+
+  /** Runs work in autocommit mode, and then restores the connection's mode. No transaction may be open, because that would commit. */
+  static <T> T inAutoCommit(Connection connection, Work<T> work) throws SQLException {
+    boolean before = connection.getAutoCommit();
+    connection.setAutoCommit(true);
+    try {
+      return work.call();
+    } finally {
+      if (!connection.isClosed()) {
+        connection.setAutoCommit(before);
+      }
+    }
+  }
 
   /** Calls a function. {@code before} is empty or a statement with a semicolon, which shares the round trip. */
   static Json call(Connection connection, String before, String function, Json... arguments) throws SQLException {
@@ -34,7 +53,7 @@ final class Sql {
     return Json.parse(firstRow(connection, query, Stream.of(arguments).map(Json::toString).toList()).get(0));
   }
 
-  /** Returns the first row of a query on PostgreSQL. One statement without rows may precede the query. */
+  /** Returns the first row of a query. One statement without rows may precede the query. */
   static List<String> firstRow(Connection connection, String sql, List<?> parameters) throws SQLException {
     try (PreparedStatement statement = connection.prepareStatement(sql)) {
       for (int i = 0; i < parameters.size(); i++) {

@@ -1,0 +1,176 @@
+package io.github.assenttx;
+
+import io.github.assenttx.JtaManager.Outcome;
+import io.github.assenttx.PreparedBranch.Fate;
+import java.sql.SQLException;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Set;
+import org.jspecify.annotations.Nullable;
+
+/**
+ * Commits the writers of one transaction. The decider's COMMIT, which includes a mark, is the decision.
+ *
+ * <pre>
+ * prepare each branch --- mark and COMMIT at the decider --- COMMIT PREPARED
+ *   |                       |-- refused: ROLLBACK PREPARED
+ *   |                       +-- unknown: the agent's check says which
+ *   +-- fails: ROLLBACK PREPARED
+ * </pre>
+ *
+ * <ol>
+ *   <li>The mark is sent only after every prepare has succeeded without a warning.
+ *   <li>A branch commits only after the decider's COMMIT has succeeded without a warning, or the check has said yes.
+ *   <li>Once the mark is sent, a branch rolls back only after a definite refusal, or after the check's no.
+ *   <li>A no is never reported to the caller, because the mark may have been cleaned up. The branches' own status is reported instead.
+ * </ol>
+ */
+final class JointCommit {
+  private static final Duration CHECK_TIMEOUT = Duration.ofSeconds(10);
+  private static final Set<String> DECIDED = Set.of("commit", "rollback");
+  private static final String OTHER_DATABASE = "AS010";
+
+  private final JtaManager manager;
+  private final JointBranch decider;
+  private final List<JointBranch> branches;
+  private final List<PreparedBranch> prepared = new ArrayList<>();
+
+  /** {@code message} and {@code cause} explain any outcome but a commit. */
+  record Result(Outcome outcome, String message, @Nullable Throwable cause) {
+    static final Result COMMITTED = new Result(Outcome.COMMITTED, "", null);
+
+    static Result rolledBack(Throwable cause) {
+      return new Result(Outcome.ROLLED_BACK, String.valueOf(cause.getMessage()), cause);
+    }
+  }
+
+  /** The last step whose failure is a certain rollback. */
+  @FunctionalInterface
+  interface BeforeDecision {
+    void run() throws SQLException;
+  }
+
+  JointCommit(JtaManager manager, JointBranch decider, List<JointBranch> branches) {
+    this.manager = manager;
+    this.decider = decider;
+    this.branches = branches;
+  }
+
+  /** Throws only if nothing is prepared or committed. */
+  Result run(BeforeDecision beforeDecision) throws SQLException {
+    if (branches.isEmpty()) {
+      beforeDecision.run();
+      return commitAlone();
+    }
+    JointIdentity self = decider.database.probe.require();
+    List<JointIdentity> others = branches.stream().map(branch -> branch.database.probe.require()).toList();
+    String id = manager.assent.get().newId();
+    try {
+      for (int i = 0; i < branches.size(); i++) {
+        prepare(branches.get(i), self.cluster(), others.get(i), self.preparedName(id, others.get(i)));
+      }
+      beforeDecision.run();
+    } catch (SQLException | RuntimeException e) {
+      return rollBack(e);
+    }
+    try {
+      decider.decide(id, self, self.scope(others));
+    } catch (SQLException | RuntimeException e) {
+      probeIfReplaced(decider, e);
+      return decider.hasRefusedDecision(e) ? rollBack(e) : resolve(id, self, e);
+    }
+    return commit();
+  }
+
+  private Result commitAlone() {
+    try {
+      decider.commitAlone();
+      return Result.COMMITTED;
+    } catch (SQLException | RuntimeException e) {
+      return decider.hasRefusedCommit(e) ? Result.rolledBack(e)
+          : new Result(Outcome.UNKNOWN, "the COMMIT at " + decider.database.service + " has no response: " + e.getMessage(), e);
+    } finally {
+      decider.release(LocalTransaction.End.ROLLBACK);
+    }
+  }
+
+  private void prepare(JointBranch branch, String cluster, JointIdentity identity, String name) throws SQLException {
+    PreparedBranch sent = new PreparedBranch(branch, name);
+    prepared.add(sent);
+    try {
+      sent.xid = branch.prepare(cluster, identity, name);
+    } catch (SQLException e) {
+      if (!PostgresBranch.mayHavePrepared(e)) {
+        prepared.remove(sent);
+      }
+      probeIfReplaced(branch, e);
+      throw e;
+    }
+  }
+
+  private static void probeIfReplaced(JointBranch branch, Exception failure) {
+    if (failure instanceof SQLException e && OTHER_DATABASE.equals(e.getSQLState())) {
+      branch.database.probe.hurry();
+    }
+  }
+
+  private Result commit() {
+    finish(true);
+    return any(Fate.ABORTED) || any(Fate.LOST) ? mixed("has committed") : Result.COMMITTED;
+  }
+
+  private Result rollBack(Exception cause) {
+    finish(false);
+    return any(Fate.COMMITTED) ? mixed("has rolled back") : Result.rolledBack(cause);
+  }
+
+  /** Finds the outcome of a COMMIT that has no definite response. */
+  private Result resolve(String id, JointIdentity self, Exception cause) {
+    decider.release(LocalTransaction.End.ROLLBACK); // the check waits for as long as the mark is uncommitted
+    Json response;
+    try {
+      response = self.check(manager.assent.get(), id, false, DECIDED, Deadline.after(CHECK_TIMEOUT));
+    } catch (NoResponseException | RuntimeException e) {
+      manager.counters.leftToAgents.add(prepared.size());
+      cause.addSuppressed(e);
+      return unknown(id, cause);
+    }
+    if (response.get("ruling").string().equals("commit")) {
+      return commit();
+    }
+    finish(false);
+    if (any(Fate.COMMITTED)) {
+      return any(Fate.ABORTED) || any(Fate.LOST) ? mixed("has no mark") : Result.COMMITTED;
+    }
+    return any(Fate.ABORTED) ? Result.rolledBack(cause) : unknown(id, cause);
+  }
+
+  /** A retry waits for a pool, so it follows the other branches, and holds no writer's connection. */
+  private void finish(boolean commit) {
+    decider.release(LocalTransaction.End.ROLLBACK);
+    prepared.forEach(branch -> branch.finish(commit));
+    branches.forEach(branch -> branch.release(LocalTransaction.End.ROLLBACK));
+    for (PreparedBranch branch : prepared) {
+      if (branch.fate == Fate.UNKNOWN && !branch.retry(commit)) {
+        manager.counters.leftToAgents.increment();
+      }
+    }
+  }
+
+  private boolean any(Fate fate) {
+    return prepared.stream().anyMatch(branch -> branch.fate == fate);
+  }
+
+  private Result unknown(String id, Exception cause) {
+    return new Result(Outcome.UNKNOWN, "the COMMIT of " + id + " at " + decider.database.service
+        + " has no response, and the other databases will follow its true outcome: " + cause.getMessage(), cause);
+  }
+
+  private Result mixed(String decision) {
+    List<String> fates = prepared.stream().map(branch -> branch.name + " at " + branch.branch.database.service + " is " + branch.fate)
+        .toList();
+    return new Result(Outcome.MIXED, decider.database.service + " " + decision + ", but " + String.join(", and ", fates)
+        + ": repair the rows by hand", null);
+  }
+}

@@ -1,0 +1,166 @@
+package io.github.assenttx;
+
+import io.github.assenttx.JtaManager.ProbeResult;
+import java.io.IOException;
+import java.lang.System.Logger.Level;
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.time.Duration;
+import java.util.List;
+import java.util.Objects;
+import java.util.Set;
+import java.util.concurrent.Future;
+import java.util.function.Supplier;
+import org.jspecify.annotations.Nullable;
+
+/**
+ * Verifies that a database's agent sees the application's commits. A joint commit never contacts an agent, so an application that uses a
+ * copy of the database would look healthy until a crash split a transaction.
+ *
+ * <p>The probe commits an empty mark, and requests its check. A yes allows joint commits, and a no or a rejection stops them. Silence
+ * changes nothing, so commits go on while the cluster is down.
+ */
+final class JointProbe {
+  private static final long INTERVAL_MILLIS = 60_000;
+  private static final long FIRST_RETRY_MILLIS = 1000;
+  private static final long MAX_RETRY_MILLIS = 10_000;
+  private static final Duration CHECK_TIMEOUT = Duration.ofSeconds(7);
+  private static final Set<String> RULINGS = Set.of("commit", "rollback", "wait", "none");
+  private static final Set<Integer> MYSQL_ROUTINE_UNAVAILABLE = Set.of(1305, 1370);
+  private static final State UNPROBED = new State(null, "the probe has not run yet");
+
+  private final JointDatabase database;
+  private final Supplier<Assent> assent;
+  /** Held while a probe runs, so that an old result cannot replace a newer one. */
+  private final Object running = new Object();
+  private volatile State state = UNPROBED;
+  private long retryMillis = FIRST_RETRY_MILLIS;
+  private @Nullable Future<?> next;
+  private boolean closed;
+
+  /**
+   * The result of a probe.
+   *
+   * @param identity null while joint commits are stopped
+   * @param unmarked whether the agent has said no, which leaves a permanent row in its database
+   */
+  private record State(@Nullable JointIdentity identity, @Nullable String problem, boolean unmarked) {
+    State(@Nullable JointIdentity identity, @Nullable String problem) {
+      this(identity, problem, false);
+    }
+  }
+
+  JointProbe(JointDatabase database, Supplier<Assent> assent) {
+    this.database = database;
+    this.assent = assent;
+  }
+
+  ProbeResult result() {
+    State now = state;
+    return new ProbeResult(now.identity != null, now.problem);
+  }
+
+  /** Returns the database's identity, unless joint commits are stopped. */
+  JointIdentity require() {
+    if (state == UNPROBED) {
+      synchronized (running) {
+        if (state == UNPROBED) {
+          run();
+        }
+      }
+    }
+    State now = state;
+    if (now.identity == null) {
+      throw new AssentException(stopped(now), null);
+    }
+    return now.identity;
+  }
+
+  /** Probes now, and schedules the next probe. */
+  void run() {
+    synchronized (running) {
+      State before = state;
+      State after = attempt(before);
+      if (after.unmarked && before.identity != null) { // if this process was paused after its mark, the clean-up may have deleted it
+        after = attempt(after);
+      }
+      state = after;
+      log(before, after);
+      schedule(after.problem == null ? INTERVAL_MILLIS : retryMillis);
+      retryMillis = after.problem == null ? FIRST_RETRY_MILLIS
+          : Math.min(2 * retryMillis, after.unmarked ? INTERVAL_MILLIS : MAX_RETRY_MILLIS);
+    }
+  }
+
+  /** Probes in the background, because a guard has found another database than the latest probe did. */
+  synchronized void hurry() {
+    if (next != null && next.cancel(false)) {
+      schedule(0);
+    }
+  }
+
+  private synchronized void schedule(long millis) {
+    if (next != null) {
+      next.cancel(false);
+    }
+    next = closed ? null : Background.after(millis, this::run);
+  }
+
+  synchronized void close() {
+    closed = true;
+    schedule(0);
+  }
+
+  private State attempt(State before) {
+    try {
+      Assent client = assent.get();
+      String id = client.newId();
+      JointIdentity found = mark(id, client.cluster(CHECK_TIMEOUT));
+      Json response = found.check(client, id, true, RULINGS, Deadline.after(CHECK_TIMEOUT));
+      String explanation = response.get("explanation").string();
+      return switch (response.get("ruling").string()) {
+        case "commit" -> new State(found, null);
+        case "wait" -> new State(before.identity, explanation);
+        case "rollback" -> new State(null, explanation, true);
+        default -> new State(null, explanation);
+      };
+    } catch (SQLException e) {
+      if (String.valueOf(e.getSQLState()).matches("42883|3F000") || MYSQL_ROUTINE_UNAVAILABLE.contains(e.getErrorCode())) {
+        return new State(null, Sql.message(e) + ": start or upgrade the database's agent, and grant its routines to the application");
+      }
+      return new State(String.valueOf(e.getSQLState()).startsWith("AS0") ? null : before.identity, e.getMessage());
+    } catch (InterruptedException e) {
+      Thread.currentThread().interrupt();
+      return new State(before.identity, "the probe was interrupted");
+    } catch (IOException | NoResponseException | RuntimeException e) {
+      return new State(before.identity, Objects.requireNonNullElse(e.getMessage(), e.toString()));
+    }
+  }
+
+  private JointIdentity mark(String id, String cluster) throws SQLException {
+    try (Connection connection = database.source.getConnection()) {
+      boolean postgres = database.dialect(connection) == Dialect.POSTGRESQL;
+      List<String> row = Sql.inAutoCommit(connection, () -> postgres
+          ? Sql.firstRow(connection, "SELECT * FROM assent_v1.probe_joint(?, ?, ?, ?)",
+              List.of(id, cluster, database.service, database.mayPrepare()))
+          : Sql.firstRow(connection, "CALL assent_v1_probe_joint(?, ?, ?)", List.of(id, cluster, database.service)));
+      return new JointIdentity(cluster, database.service, row.get(0), row.get(1));
+    }
+  }
+
+  private void log(State before, State after) {
+    if (after.problem == null) {
+      Assent.LOG.log(before.problem == null ? Level.DEBUG : Level.INFO, "the probe of " + database.service + " has passed");
+    } else if (after.identity == null) {
+      Assent.LOG.log(before == UNPROBED || before.identity != null ? Level.ERROR : Level.DEBUG, stopped(after));
+    } else {
+      Assent.LOG.log(before.problem == null ? Level.WARNING : Level.DEBUG,
+          "the probe of " + database.service + " has no result, so commits go on, but recovery may have to wait: " + after.problem);
+    }
+  }
+
+  private String stopped(State now) {
+    return "PROBE_FAILED: no transaction can write to both " + database.service + " and another database until its probe passes: "
+        + now.problem;
+  }
+}

@@ -1,0 +1,174 @@
+package io.github.assenttx;
+
+import java.lang.reflect.InvocationTargetException;
+import java.lang.reflect.Method;
+import java.lang.reflect.Proxy;
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.sql.Statement;
+import java.util.Arrays;
+import java.util.Objects;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+import org.jspecify.annotations.Nullable;
+
+/** A connection from a {@link JtaDataSource}. It keeps its statements from escaping the thread's transaction, and notes their writes. */
+final class JtaConnection {
+  private static final String INVALID_STATE = "25000";
+  /** Stops the usual mistake before it has an effect. {@link JointBranch#executed} and the mark notice the other forms afterwards. */
+  private static final Pattern ENDING = Pattern.compile(
+      "\\s*(?:(ROLLBACK\\s+(?:\\w+\\s+)?TO)|ROLLBACK|COMMIT|END|ABORT|PREPARE\\s+TRANSACTION)\\b", Pattern.CASE_INSENSITIVE);
+
+  private final JtaManager manager;
+  private final Connection target;
+  private final Connection proxy;
+  /** Null if the connection was taken outside a transaction. */
+  private final @Nullable Owner owner;
+  private boolean closed;
+
+  private record Owner(JtaTransaction transaction, JointBranch branch) {}
+
+  private interface Handler {
+    @Nullable Object call(Method method, Object[] arguments) throws Throwable;
+  }
+
+  private JtaConnection(JtaManager manager, Connection target, @Nullable Owner owner) {
+    this.manager = manager;
+    this.target = target;
+    this.owner = owner;
+    this.proxy = wrap(Connection.class, target, this::onConnection);
+  }
+
+  static Connection inside(JtaTransaction transaction, JointBranch branch) {
+    return new JtaConnection(transaction.manager, branch.connection, new Owner(transaction, branch)).proxy;
+  }
+
+  static Connection outside(JtaManager manager, Connection connection) {
+    return new JtaConnection(manager, connection, null).proxy;
+  }
+
+  private static <T> T wrap(Class<T> type, Object target, Handler handler) {
+    return type.cast(Proxy.newProxyInstance(JtaConnection.class.getClassLoader(), new Class<?>[] {type}, (self, method, arguments) ->
+        switch (method.getName()) {
+          case "equals" -> self == arguments[0];
+          case "hashCode" -> System.identityHashCode(self);
+          case "toString" -> target.toString();
+          default -> handler.call(method, arguments == null ? new Object[0] : arguments);
+        }));
+  }
+
+  private @Nullable Object onConnection(Method method, Object[] arguments) throws Throwable {
+    String name = method.getName();
+    if (owner != null) {
+      boolean usable = !closed && !owner.branch.isReleased();
+      switch (name) {
+        case "close" -> {
+          closed = true;
+          return null;
+        }
+        case "isClosed" -> {
+          return !usable;
+        }
+        default -> checkCall(owner.transaction, usable, name, arguments);
+      }
+    }
+    if (!Statement.class.isAssignableFrom(method.getReturnType())) {
+      return invoke(target, method, arguments);
+    }
+    checkStatement(null);
+    String sql = arguments.length > 0 && arguments[0] instanceof String text ? text : null;
+    Statement statement = (Statement) Objects.requireNonNull(invoke(target, method, arguments));
+    return wrap(method.getReturnType(), statement, (call, values) -> onStatement(statement, sql, call, values));
+  }
+
+  private static void checkCall(JtaTransaction transaction, boolean usable, String name, Object[] arguments) throws SQLException {
+    if (!usable) {
+      throw new SQLException("the connection is closed, or its transaction has ended", "08003");
+    }
+    if (name.equals("commit") || name.equals("rollback") || name.equals("setAutoCommit") && Boolean.TRUE.equals(arguments[0])) {
+      throw refuse(transaction, "TRANSACTION_CONTROL: only the transaction manager may end the transaction: remove the call of " + name);
+    }
+    if (name.equals("setSavepoint")) {
+      throw new SQLException("TRANSACTION_CONTROL: a JTA transaction has no savepoints: use a separate transaction", INVALID_STATE);
+    }
+  }
+
+  private @Nullable Object onStatement(Statement statement, @Nullable String prepared, Method method, Object[] arguments) throws Throwable {
+    String name = method.getName();
+    if (name.equals("getConnection")) {
+      return proxy;
+    }
+    boolean executes = name.startsWith("execute");
+    if (executes || name.equals("addBatch")) {
+      checkStatement(arguments.length > 0 ? (String) arguments[0] : prepared);
+    }
+    if (!executes || owner == null) {
+      return invoke(statement, method, arguments);
+    }
+    owner.branch.executing(statement);
+    Object result;
+    try {
+      result = invoke(statement, method, arguments);
+    } catch (SQLException e) {
+      checkStillOpen(owner, false, true);
+      owner.transaction.checkUsable(e);
+      throw e;
+    }
+    checkStillOpen(owner, hasChangedRows(statement, result), false);
+    return result;
+  }
+
+  private void checkStatement(@Nullable String sql) throws SQLException {
+    JtaTransaction running = manager.current();
+    if (running != null && (owner == null || owner.transaction != running)) {
+      throw refuse(running, "CONNECTION_OUTSIDE_TRANSACTION: this connection was taken outside the thread's transaction, so its work "
+          + "would commit separately: take the connection after the transaction has begun");
+    }
+    if (owner == null) {
+      return;
+    }
+    owner.transaction.checkUsable(null);
+    Matcher ending = ENDING.matcher(sql == null ? "" : sql);
+    if (!ending.lookingAt()) {
+      return;
+    }
+    if (ending.group(1) == null) {
+      throw refuse(owner.transaction, "TRANSACTION_CONTROL: only the transaction manager may end the transaction: remove the statement "
+          + ending.group().strip());
+    }
+    if (owner.transaction.hasOperations()) {
+      throw refuse(owner.transaction, "TRANSACTION_CONTROL: operations do not follow one database's savepoints: add them after the "
+          + "rollback to a savepoint");
+    }
+  }
+
+  private static void checkStillOpen(Owner owner, boolean changedRows, boolean failed) throws SQLException {
+    if (!owner.branch.executed(changedRows, failed)) {
+      throw refuse(owner.transaction, "TRANSACTION_CONTROL: a statement has ended the transaction at " + owner.branch.database.service
+          + ", so the earlier work there may have committed on its own: remove COMMIT and ROLLBACK from the SQL");
+    }
+  }
+
+  private static boolean hasChangedRows(Statement statement, @Nullable Object result) throws SQLException {
+    return switch (result) {
+      case Number count -> count.longValue() > 0;
+      case Boolean hasRows -> !hasRows && statement.getUpdateCount() > 0;
+      case int[] counts -> Arrays.stream(counts).anyMatch(count -> count > 0);
+      case null, default -> false;
+    };
+  }
+
+  /** Dooms the transaction, because the application may ignore the error. */
+  private static SQLException refuse(JtaTransaction transaction, String message) {
+    transaction.doom(message);
+    return new SQLException(message, INVALID_STATE);
+  }
+
+  private static @Nullable Object invoke(Object target, Method method, Object[] arguments) throws Throwable {
+    try {
+      return method.invoke(target, arguments);
+    } catch (InvocationTargetException e) {
+      throw Objects.requireNonNullElse(e.getCause(), e);
+    }
+  }
+}

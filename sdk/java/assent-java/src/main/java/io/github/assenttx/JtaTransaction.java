@@ -1,0 +1,387 @@
+package io.github.assenttx;
+
+import static jakarta.transaction.Status.STATUS_ACTIVE;
+import static jakarta.transaction.Status.STATUS_COMMITTED;
+import static jakarta.transaction.Status.STATUS_COMMITTING;
+import static jakarta.transaction.Status.STATUS_MARKED_ROLLBACK;
+import static jakarta.transaction.Status.STATUS_PREPARING;
+import static jakarta.transaction.Status.STATUS_ROLLEDBACK;
+import static jakarta.transaction.Status.STATUS_UNKNOWN;
+
+import io.github.assenttx.JointCommit.Result;
+import io.github.assenttx.JtaManager.Outcome;
+import jakarta.transaction.HeuristicMixedException;
+import jakarta.transaction.RollbackException;
+import jakarta.transaction.Synchronization;
+import jakarta.transaction.SystemException;
+import java.lang.System.Logger.Level;
+import java.sql.SQLException;
+import java.sql.SQLTransactionRollbackException;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Set;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.Future;
+import java.util.stream.Stream;
+import javax.transaction.xa.XAResource;
+import org.jspecify.annotations.Nullable;
+
+/**
+ * A plain transaction in each database that it uses. Its commit runs the synchronizations, submits any operations, and hands the writers to
+ * a {@link JointCommit}.
+ *
+ * <p>Nothing but the timeout ends a deadlock across databases, so it runs until the decider's COMMIT is about to be sent. It only closes
+ * the sessions: the transaction's own thread must still end it.
+ */
+final class JtaTransaction implements jakarta.transaction.Transaction {
+  final JtaManager manager;
+  final Map<Object, @Nullable Object> resources = new HashMap<>();
+  private final JtaManager.@Nullable Observer observer;
+  private final Deadline deadline;
+  private final Future<?> timer;
+  private final List<JointBranch> branches = new CopyOnWriteArrayList<>();
+  private final List<Synchronization> hooks = new ArrayList<>();
+  private final List<Synchronization> interposed = new ArrayList<>();
+  private @Nullable Operations operations;
+  private @Nullable JointSubmission submission;
+  private boolean submitted;
+  private boolean ending;
+  private boolean joint;
+  /** Changes only under this object's lock, which orders the timeout and the decision. */
+  private volatile int status = STATUS_ACTIVE;
+  /** Why the transaction cannot commit. */
+  private volatile @Nullable String doom;
+  private volatile boolean expired;
+
+  JtaTransaction(JtaManager manager, int timeoutSeconds, JtaManager.@Nullable Observer observer) {
+    this.manager = manager;
+    this.observer = observer;
+    this.deadline = Deadline.after(Duration.ofSeconds(timeoutSeconds));
+    this.timer = Background.after(timeoutSeconds * 1000L, () -> expire(timeoutSeconds));
+  }
+
+  /** Returns the transaction's branch in a database, and begins it at the first call. */
+  JointBranch enlist(JointDatabase database) throws SQLException {
+    checkUsable(null);
+    JointBranch branch = find(database);
+    if (branch == null) {
+      branch = JointBranch.begin(database);
+      branches.add(branch);
+      checkUsable(null); // the timeout may have passed during the wait for the pool
+      observe(branch);
+    }
+    return branch;
+  }
+
+  private void observe(JointBranch branch) throws SQLException {
+    try {
+      if (observer != null) {
+        observer.connected(branch.connection);
+      }
+    } catch (SQLException | RuntimeException e) {
+      doom(String.valueOf(e.getMessage()));
+      throw e;
+    }
+  }
+
+  private @Nullable JointBranch find(JointDatabase database) {
+    return branches.stream().filter(branch -> branch.database == database).findAny().orElse(null);
+  }
+
+  /** Fails unless the application may still run statements. {@code cause} is an error that the timeout may have provoked. */
+  void checkUsable(@Nullable SQLException cause) throws SQLException {
+    if (expired) {
+      throw new SQLTransactionRollbackException(doom, "40000", cause);
+    }
+    if (!isOpen()) {
+      throw new SQLException("the transaction has ended", "25000", cause);
+    }
+  }
+
+  Operations operations() {
+    checkOpen();
+    if (operations == null) {
+      operations = manager.assent.get().newOperations();
+    }
+    return operations;
+  }
+
+  boolean hasOperations() {
+    return operations != null && operations.isUsed();
+  }
+
+  private void expire(int seconds) {
+    synchronized (this) {
+      if (!isOpen() && status != STATUS_PREPARING) {
+        return;
+      }
+      doom = "TRANSACTION_TIMEOUT: the transaction has run for longer than its timeout of " + seconds + " s";
+      expired = true;
+      status = STATUS_MARKED_ROLLBACK;
+    }
+    branches.forEach(branch -> Background.WORKERS.execute(branch::cancel)); // a server that hangs must not delay the others
+  }
+
+  synchronized void doom(String reason) {
+    if (status == STATUS_ACTIVE) {
+      doom = reason;
+      status = STATUS_MARKED_ROLLBACK;
+    }
+  }
+
+  /** Moves on to a step of the commit, unless the transaction is doomed. */
+  private synchronized void advance(int next) throws SQLException {
+    if (status == STATUS_MARKED_ROLLBACK) {
+      throw new SQLTransactionRollbackException(doom, "40000");
+    }
+    status = next;
+  }
+
+  @Override
+  public void commit() throws RollbackException, HeuristicMixedException, SystemException {
+    beginEnding();
+    Result result;
+    try {
+      result = commitWriters();
+    } catch (SQLException | RuntimeException e) {
+      result = Result.rolledBack(e);
+    } catch (Error e) {
+      complete(status == STATUS_COMMITTING ? new Result(Outcome.UNKNOWN, "", e) : Result.rolledBack(e));
+      throw e;
+    }
+    result = complete(result);
+    switch (result.outcome()) {
+      case COMMITTED -> { }
+      case ROLLED_BACK -> throw explain(new RollbackException(expired ? doom : result.message()), result);
+      case UNKNOWN -> throw explain(new SystemException("OUTCOME_UNKNOWN: " + result.message()), result);
+      case MIXED -> throw explain(new HeuristicMixedException("OUTCOME_MIXED: " + result.message()), result);
+    }
+  }
+
+  private static <T extends Exception> T explain(T exception, Result result) {
+    exception.initCause(result.cause());
+    return exception;
+  }
+
+  private Result commitWriters() throws SQLException {
+    runCallbacks(() -> {}); // before the synchronizations, which flush what the callbacks change
+    for (int plain = 0, late = 0; status == STATUS_ACTIVE && plain + late < hooks.size() + interposed.size(); ) { // a hook may add one
+      (plain < hooks.size() ? hooks.get(plain++) : interposed.get(late++)).beforeCompletion();
+    }
+    advance(STATUS_ACTIVE);
+    if (observer != null) {
+      observer.beforeCommit(hasOperations());
+    }
+    if (!submitted && hasCallbacks()) {
+      throw new IllegalStateException("a synchronization cannot add a callback, whose changes would not be flushed: add it earlier");
+    }
+    submit();
+    advance(STATUS_PREPARING);
+    JointSubmission operationsAt = submission;
+    List<JointBranch> writers = branches.size() == 1 ? new ArrayList<>(branches) : writers();
+    if (writers.isEmpty()) {
+      advance(STATUS_COMMITTING);
+      return Result.COMMITTED;
+    }
+    JointBranch decider = operationsAt == null ? writers.getFirst() : operationsAt.decider;
+    writers.remove(decider);
+    if (writers.stream().anyMatch(branch -> branch.database.isMySql())) {
+      throw new IllegalStateException("MySQL or MariaDB must decide, so use it before the transaction's operations are submitted");
+    }
+    joint = !writers.isEmpty();
+    return new JointCommit(manager, decider, writers).run(() -> {
+      if (operationsAt != null) {
+        operationsAt.mark();
+      }
+      advance(STATUS_COMMITTING);
+    });
+  }
+
+  /** Returns the branches that have written, in the order in which they would decide. */
+  private List<JointBranch> writers() throws SQLException {
+    List<JointBranch> writers = new ArrayList<>();
+    for (JointDatabase database : manager.databases.inOrderOfDeciding()) {
+      JointBranch branch = find(database);
+      if (branch != null && branch.isWriter()) {
+        writers.add(branch);
+      }
+    }
+    return writers;
+  }
+
+  private boolean hasCallbacks() {
+    return operations != null && !operations.callbacks().isEmpty();
+  }
+
+  void runCallbacks(Runnable flush) throws SQLException {
+    if (submitted || status != STATUS_ACTIVE || !hasCallbacks()) {
+      return;
+    }
+    try {
+      flush.run();
+      if (observer != null) {
+        observer.beforeCommit(true);
+      }
+      submit();
+    } catch (SQLException | RuntimeException e) {
+      doom(String.valueOf(e.getMessage()));
+      throw e;
+    }
+  }
+
+  /** Submits the operations, unless that is done. Whatever would refuse the commit comes first, so that no other service has to undo. */
+  private void submit() throws SQLException {
+    Operations added = operations;
+    if (added == null) {
+      return;
+    }
+    added.checkUnchanged();
+    if (submitted) {
+      return;
+    }
+    submitted = true;
+    List<Operation> pending = added.close();
+    TxOptions options = added.options();
+    if (pending.isEmpty() && options == null) {
+      return;
+    }
+    if (options != null && !options.locks.isEmpty()) {
+      throw new IllegalStateException("LOCKS_UNSUPPORTED: a JTA transaction already holds its row locks at the commit, so it cannot wait "
+          + "for lock keys: remove them from the options");
+    }
+    Set<String> voting = JointSubmission.votingServices(pending);
+    for (JointBranch branch : branches) {
+      if (voting.contains(branch.database.service)) {
+        throw new IllegalStateException("OPERATION_ON_OWN_DATABASE: an operation at " + branch.database.service + " could wait for the "
+            + "rows that this transaction has locked there: make that change through the DataSource");
+      }
+    }
+    List<JointBranch> writers = writers();
+    Assent client = manager.assent.get();
+    for (JointBranch branch : writers.size() > 1 ? writers : List.<JointBranch>of()) {
+      branch.database.probe.require();
+      if (!client.hasLateConstraints()) { // later, the checks would take their locks after the other services have taken theirs
+        branch.checkConstraints();
+      }
+    }
+    submission = new JointSubmission(client, writers.isEmpty() ? deciderWithoutWrites(voting) : writers.getFirst());
+    submission.submit(added, manager.submissionDeadline, Duration.ofMillis(deadline.millisLeft()));
+  }
+
+  private JointBranch deciderWithoutWrites(Set<String> voting) throws SQLException {
+    if (!branches.isEmpty()) {
+      return branches.getFirst();
+    }
+    return enlist(manager.databases.inOrderOfDeciding().stream().filter(database -> !voting.contains(database.service)).findFirst()
+        .orElseThrow(() -> new IllegalStateException("OPERATION_ON_OWN_DATABASE: no database is left to decide: use Assent.submit")));
+  }
+
+  @Override
+  public void rollback() {
+    beginEnding();
+    complete(new Result(Outcome.ROLLED_BACK, "", null));
+  }
+
+  private void beginEnding() {
+    if (ending) {
+      throw new IllegalStateException("the transaction is ending, or has ended");
+    }
+    ending = true;
+  }
+
+  /** The readers end last, so that their advisory locks and notifications follow the writers' rows. */
+  private Result complete(Result decided) {
+    timer.cancel(false);
+    Result result = decided;
+    try {
+      setStatus(result);
+      LocalTransaction.End end = result.outcome() == Outcome.COMMITTED ? LocalTransaction.End.COMMIT : LocalTransaction.End.ROLLBACK;
+      branches.forEach(branch -> branch.release(end));
+      if (submission != null) {
+        result = submission.finish(result, joint);
+        setStatus(result);
+      }
+    } finally {
+      manager.dissociate(this);
+    }
+    manager.counters.ended(result.outcome(), joint).increment();
+    if (result.outcome() == Outcome.MIXED) {
+      Assent.LOG.log(Level.ERROR, "OUTCOME_MIXED: " + result.message());
+    }
+    Stream.concat(interposed.stream(), hooks.stream()).forEachOrdered(this::notifyHook);
+    return result;
+  }
+
+  private synchronized void setStatus(Result result) {
+    status = switch (result.outcome()) {
+      case COMMITTED -> STATUS_COMMITTED;
+      case ROLLED_BACK -> STATUS_ROLLEDBACK;
+      case UNKNOWN, MIXED -> STATUS_UNKNOWN;
+    };
+  }
+
+  private void notifyHook(Synchronization hook) {
+    try {
+      hook.afterCompletion(status);
+    } catch (RuntimeException e) {
+      Assent.LOG.log(Level.WARNING, "a synchronization has failed, which does not change the transaction's outcome", e);
+    }
+  }
+
+  @Override
+  public void setRollbackOnly() {
+    checkOpen();
+    doom("the transaction is marked as rollback-only");
+  }
+
+  @Override
+  public int getStatus() {
+    return status;
+  }
+
+  @Override
+  public void registerSynchronization(Synchronization hook) throws RollbackException {
+    checkOpen();
+    if (status == STATUS_MARKED_ROLLBACK) {
+      throw new RollbackException(doom);
+    }
+    hooks.add(Objects.requireNonNull(hook, "synchronization"));
+  }
+
+  void interpose(Synchronization hook) {
+    checkOpen();
+    interposed.add(Objects.requireNonNull(hook, "synchronization"));
+  }
+
+  @Override
+  public boolean enlistResource(XAResource resource) throws SystemException {
+    checkOpen();
+    String message = "FOREIGN_RESOURCE: no agent could recover " + resource.getClass().getName() + ": give a database's ordinary pool to "
+        + "the transaction manager, and send a message as an operation";
+    doom(message); // some callers ignore the failure
+    throw new SystemException(message);
+  }
+
+  @Override
+  public boolean delistResource(XAResource resource, int flag) {
+    return false;
+  }
+
+  boolean hasEnded() {
+    return status == STATUS_COMMITTED || status == STATUS_ROLLEDBACK || status == STATUS_UNKNOWN;
+  }
+
+  private boolean isOpen() {
+    return status == STATUS_ACTIVE || status == STATUS_MARKED_ROLLBACK;
+  }
+
+  private void checkOpen() {
+    if (!isOpen()) {
+      throw new IllegalStateException("the transaction is ending, or has ended");
+    }
+  }
+}

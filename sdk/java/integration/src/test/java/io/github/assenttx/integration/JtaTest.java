@@ -1,0 +1,640 @@
+package io.github.assenttx.integration;
+
+import static io.github.assenttx.integration.Await.failure;
+import static io.github.assenttx.integration.FaultyPool.DISCONNECT;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
+import static org.junit.jupiter.api.Assertions.assertNotNull;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import io.github.assenttx.AbortedException;
+import io.github.assenttx.Assent;
+import io.github.assenttx.JtaManager;
+import io.github.assenttx.JtaManager.Outcome;
+import io.github.assenttx.JtaManager.ProbeResult;
+import io.github.assenttx.Lock;
+import io.github.assenttx.Operation;
+import io.github.assenttx.ReplayedException;
+import io.github.assenttx.TxOptions;
+import jakarta.transaction.HeuristicMixedException;
+import jakarta.transaction.RollbackException;
+import jakarta.transaction.Status;
+import jakarta.transaction.Synchronization;
+import jakarta.transaction.SystemException;
+import java.lang.reflect.Proxy;
+import java.sql.Connection;
+import java.sql.PreparedStatement;
+import java.sql.SQLException;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.CyclicBarrier;
+import java.util.concurrent.FutureTask;
+import java.util.concurrent.atomic.AtomicInteger;
+import javax.sql.DataSource;
+import javax.transaction.xa.XAResource;
+import org.junit.jupiter.api.AfterAll;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeAll;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
+
+/** Tests the JTA manager on plain JDBC. The server of orders cannot prepare, which the database that always decides does not need. */
+@Timeout(300)
+class JtaTest {
+  private static final String ORDERS = "orders";
+  private static final String LEDGER = "ledger";
+  private static final String AUDIT = "audit";
+  private static final String MARIA = "maria";
+  private static final String DECIDE = "decide_joint";
+  private static final String PREPARE = "PREPARE TRANSACTION";
+  private static final String SCHEMA = """
+      CREATE TABLE item (id int PRIMARY KEY, note text NOT NULL DEFAULT '');
+      CREATE TABLE total AS SELECT 0 AS n;
+      CREATE FUNCTION add_item(id int) RETURNS int LANGUAGE sql AS 'INSERT INTO item VALUES (id) RETURNING id';
+      CREATE FUNCTION react() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+        IF NEW.note = 'refuse' THEN RAISE 'refused by the trigger'; END IF;
+        IF NEW.note = 'chatty' THEN RAISE NOTICE 'a notice'; RAISE WARNING 'a warning'; END IF;
+        RETURN NULL;
+      END $$;
+      CREATE CONSTRAINT TRIGGER react AFTER INSERT ON item INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION react()""";
+  private static final AtomicInteger IDS = new AtomicInteger();
+  private static final List<String> REQUESTS = new CopyOnWriteArrayList<>();
+
+  private static JtaServers fixture;
+  private static Map<String, FaultyPool> pools;
+  private static Assent assent;
+  private static volatile boolean clusterIsDown;
+
+  private final int id = IDS.incrementAndGet();
+  private final List<JtaManager> managers = new ArrayList<>();
+  private JtaManager jta;
+
+  private interface Work {
+    void run() throws Exception;
+  }
+
+  @BeforeAll
+  static void start() throws Exception {
+    fixture = new JtaServers();
+    pools = Map.of(ORDERS, new FaultyPool(fixture.add(ORDERS, "ASSENT_TEST_UNPREPARED_DSN", SCHEMA)),
+        LEDGER, new FaultyPool(fixture.add(LEDGER, SCHEMA)), AUDIT, new FaultyPool(fixture.add(AUDIT, SCHEMA)),
+        MARIA, new FaultyPool(fixture.add(MARIA, "ASSENT_TEST_MARIADB_DSN", "CREATE TABLE item (id int PRIMARY KEY, note text)")));
+    InterruptingClient http = new InterruptingClient();
+    http.observer = request -> {
+      REQUESTS.add(request.uri().getPath());
+      if (clusterIsDown) {
+        throw new IllegalStateException("the cluster is down");
+      }
+    };
+    assent = fixture.servers.coordinator.client().httpClient(http).build();
+  }
+
+  @AfterAll
+  static void stop() throws Exception {
+    pools.values().forEach(FaultyPool::close);
+    fixture.close();
+  }
+
+  @BeforeEach
+  void build() throws Exception {
+    use(ORDERS, LEDGER, AUDIT);
+  }
+
+  @AfterEach
+  void nothingIsLeft() throws Exception {
+    clusterIsDown = false;
+    managers.forEach(JtaManager::close);
+    assertEquals(Status.STATUS_NO_TRANSACTION, jta.getStatus());
+    for (FaultyPool pool : pools.values()) {
+      assertTrue(pool.isSpent(), "a fault has not happened");
+      Await.equal(0, () -> pool.pool.getHikariPoolMXBean() == null ? 0 : pool.pool.getHikariPoolMXBean().getActiveConnections());
+    }
+    assertEquals(List.of(), JtaServers.prepared(pools.get(LEDGER).database));
+    assertEquals(List.of(), JtaServers.prepared(pools.get(AUDIT).database));
+  }
+
+  private JtaManager manager(String... services) {
+    JtaManager.Builder builder = JtaManager.builder(() -> assent);
+    List.of(services).forEach(service -> builder.database(service, pools.get(service)));
+    managers.add(builder.build());
+    return managers.getLast();
+  }
+
+  private void use(String... services) throws Exception {
+    managers.forEach(JtaManager::close);
+    jta = manager(services);
+    Await.equal(List.of(), () -> jta.probe().values().stream().filter(result -> result.problem() != null).toList());
+    pools.values().forEach(pool -> pool.statements.clear());
+    REQUESTS.clear();
+  }
+
+  private void sql(String service, String sql) throws SQLException {
+    try (Connection connection = jta.dataSource(service).getConnection()) {
+      Postgres.update(connection, sql);
+    }
+  }
+
+  private void insert(String... services) throws SQLException {
+    for (String service : services) {
+      sql(service, "INSERT INTO item VALUES (" + id + ", '')");
+    }
+  }
+
+  private void commit(Work work) throws Exception {
+    jta.begin();
+    try {
+      work.run();
+    } catch (Throwable e) {
+      jta.rollback();
+      throw e;
+    }
+    jta.commit();
+  }
+
+  private RollbackException rollsBack(String reason, Work work) throws SQLException {
+    RollbackException failure = failure(RollbackException.class, reason, () -> commit(work));
+    assertEquals(List.of(), stored());
+    return failure;
+  }
+
+  /** Returns the databases that have this test's row. */
+  private List<String> stored() throws SQLException {
+    List<String> found = new ArrayList<>();
+    for (String service : List.of(ORDERS, LEDGER, AUDIT, MARIA)) {
+      if (!pools.get(service).database.query("SELECT id FROM item WHERE id = " + id).isEmpty()) {
+        found.add(service);
+      }
+    }
+    return found;
+  }
+
+  private static void endLedger(String verb) throws SQLException {
+    Postgres ledger = pools.get(LEDGER).database;
+    ledger.query(verb + " PREPARED '" + JtaServers.prepared(ledger).getFirst() + "'");
+  }
+
+  private Operation mail() {
+    return Operation.action("shop", "mail", "mail " + id).afterCommit();
+  }
+
+  @Test
+  void severalWritersCommitWithoutRequests() throws Exception {
+    commit(() -> insert(AUDIT, LEDGER, ORDERS));
+    assertEquals(List.of(ORDERS, LEDGER, AUDIT), stored());
+    assertEquals(List.of(), REQUESTS);
+    assertEquals(2, pools.get(ORDERS).statements.size(), "the insert and the decision");
+    assertEquals(3, pools.get(LEDGER).statements.size(), "the insert, the prepare and its commit");
+    assertEquals(1, jta.count(Outcome.COMMITTED, true));
+  }
+
+  @Test
+  void firstWriterDecides() throws Exception {
+    commit(() -> {
+      sql(ORDERS, "SELECT 1");
+      insert(AUDIT, LEDGER);
+    });
+    assertEquals(List.of(LEDGER, AUDIT), stored());
+    assertTrue(pools.get(LEDGER).hasRun(DECIDE));
+  }
+
+  @Test
+  void oneWriterNeedsNoAssent() throws Exception {
+    jta = JtaManager.builder(() -> {
+      throw new AssertionError("Assent is not needed");
+    }).database(ORDERS, pools.get(ORDERS)).database(LEDGER, pools.get(LEDGER)).build();
+    commit(() -> {
+      sql(ORDERS, "UPDATE item SET note = 'none' WHERE false");
+      insert(LEDGER);
+    });
+    assertEquals(List.of(LEDGER), stored());
+    assertEquals(1, jta.count(Outcome.COMMITTED, false));
+  }
+
+  @Test
+  void writeInsideQueryCounts() throws Exception {
+    rollsBack("refused by the trigger", () -> {
+      sql(LEDGER, "SELECT add_item(" + id + ")");
+      sql(ORDERS, "INSERT INTO item VALUES (" + id + ", 'refuse')");
+    });
+    assertTrue(pools.get(LEDGER).hasRun(PREPARE));
+    assertEquals(List.of(), REQUESTS, "an open transaction proves the rollback");
+  }
+
+  @Test
+  void failedPrepareRollsBackEarlierBranches() throws Exception {
+    rollsBack("NOTIFY", () -> {
+      insert(ORDERS, LEDGER, AUDIT);
+      sql(AUDIT, "NOTIFY jobs");
+    });
+    assertFalse(pools.get(ORDERS).hasRun(DECIDE));
+  }
+
+  @Test
+  void triggersMayWarn() throws Exception {
+    commit(() -> {
+      sql(ORDERS, "INSERT INTO item VALUES (" + id + ", 'chatty')");
+      sql(LEDGER, "INSERT INTO item VALUES (" + id + ", 'chatty')");
+    });
+    assertEquals(List.of(ORDERS, LEDGER), stored());
+    assertEquals(List.of(), REQUESTS);
+  }
+
+  @ParameterizedTest
+  @ValueSource(strings = {"orders", "orders ledger", "ledger orders", "audit orders ledger"})
+  void swallowedErrorRollsBack(String writers) throws Exception {
+    rollsBack("current transaction is aborted", () -> {
+      insert(writers.split(" "));
+      assertThrows(SQLException.class, () -> sql(writers.split(" ")[0], "SELECT 1 / 0"));
+    });
+  }
+
+  @ParameterizedTest
+  @ValueSource(strings = {"COMMIT", " rollback work", "END", "PREPARE  TRANSACTION 'mine'", "SELECT 1; ROLLBACK"})
+  void sqlCannotEndTheTransaction(String sql) throws Exception {
+    rollsBack("TRANSACTION_CONTROL", () -> {
+      insert(ORDERS, LEDGER);
+      failure(SQLException.class, "TRANSACTION_CONTROL", () -> sql(LEDGER, sql));
+      sql(LEDGER, "UPDATE total SET n = n");
+    });
+  }
+
+  @Test
+  void jdbcCannotEndTheTransaction() throws Exception {
+    for (FaultyPool.Action action : List.<FaultyPool.Action>of(Connection::commit, Connection::rollback, c -> c.setAutoCommit(true),
+        c -> c.createStatement().getConnection().commit())) {
+      rollsBack("TRANSACTION_CONTROL", () -> {
+        insert(ORDERS, LEDGER);
+        failure(SQLException.class, "TRANSACTION_CONTROL", () -> action.run(jta.dataSource(LEDGER).getConnection()));
+      });
+    }
+  }
+
+  @Test
+  void onlySqlHasSavepointsAndOnlyBeforeOperations() throws Exception {
+    rollsBack("operations do not follow", () -> {
+      sql(LEDGER, "SAVEPOINT s");
+      jta.operations().add(mail());
+      assertThrows(SQLException.class, () -> sql(LEDGER, "ROLLBACK TO s"));
+    });
+    commit(() -> {
+      jta.dataSource(AUDIT).getConnection().createStatement().executeBatch();
+      failure(SQLException.class, "TRANSACTION_CONTROL", () -> jta.dataSource(LEDGER).getConnection().setSavepoint());
+      insert(ORDERS, LEDGER);
+      sql(LEDGER, "SAVEPOINT s");
+      assertThrows(SQLException.class, () -> insert(LEDGER));
+      sql(LEDGER, "ROLLBACK TO SAVEPOINT s");
+    });
+    assertEquals(List.of(ORDERS, LEDGER), stored());
+  }
+
+  @Test
+  void connectionStaysWithItsTransaction() throws Exception {
+    try (Connection early = jta.dataSource(LEDGER).getConnection();
+        PreparedStatement insert = early.prepareStatement("INSERT INTO item VALUES (" + id + ")")) {
+      rollsBack("CONNECTION_OUTSIDE_TRANSACTION", () -> assertThrows(SQLException.class, insert::execute));
+    }
+    jta.begin();
+    Connection outer = jta.dataSource(LEDGER).getConnection();
+    jakarta.transaction.Transaction suspended = jta.suspend();
+    rollsBack("CONNECTION_OUTSIDE_TRANSACTION", () -> assertThrows(SQLException.class, outer::createStatement));
+    jta.resume(suspended);
+    FutureTask<Integer> worker = new FutureTask<>(() -> Postgres.update(outer, "INSERT INTO item VALUES (" + id + ")"));
+    Thread.startVirtualThread(worker);
+    assertEquals(1, worker.get());
+    jta.commit();
+    assertEquals(List.of(LEDGER), stored());
+    assertTrue(outer.isClosed());
+    failure(SQLException.class, "has ended", outer::createStatement);
+  }
+
+  @Test
+  void foreignResourceDoomsTheTransaction() throws Exception {
+    XAResource queue = (XAResource) Proxy.newProxyInstance(getClass().getClassLoader(), new Class<?>[] {XAResource.class},
+        (self, method, arguments) -> null);
+    rollsBack("FOREIGN_RESOURCE", () -> {
+      insert(ORDERS);
+      assertThrows(SystemException.class, () -> jta.getTransaction().enlistResource(queue));
+    });
+  }
+
+  @Test
+  void configurationIsChecked() {
+    DataSource maria = pools.get(MARIA);
+    JtaManager.Builder five = JtaManager.builder(() -> assent);
+    List.of("a", "b", "c", "d", "e").forEach(service -> five.database(service, maria));
+    try (JtaManager several = five.build()) {
+      failure(IllegalStateException.class, "only one database may be MySQL or MariaDB", several::probe);
+    }
+    failure(IllegalArgumentException.class, "named twice", () -> five.database("a", maria));
+    failure(IllegalArgumentException.class, "at most 5", () -> five.database("f", maria));
+    assertTrue(manager(LEDGER, ORDERS).probe().get(ORDERS).problem().contains("max_prepared_transactions"));
+  }
+
+  @Test
+  void synchronizationsRunInOrder() throws Exception {
+    List<String> calls = new ArrayList<>();
+    record Hook(String name, List<String> calls) implements Synchronization {
+      @Override
+      public void beforeCompletion() {
+        calls.add("before " + name);
+      }
+
+      @Override
+      public void afterCompletion(int status) {
+        calls.add(name + " " + status);
+        throw new IllegalStateException("which changes nothing");
+      }
+    }
+    try (Log log = new Log()) {
+      commit(() -> {
+        jta.registerInterposedSynchronization(new Hook("interposed", calls));
+        jta.getTransaction().registerSynchronization(new Hook("plain", calls));
+        insert(ORDERS, LEDGER);
+      });
+      assertEquals(2, log.count("a synchronization has failed"));
+    }
+    assertEquals(List.of("before plain", "before interposed", "interposed " + Status.STATUS_COMMITTED, "plain " + Status.STATUS_COMMITTED),
+        calls);
+  }
+
+  @Test
+  void timeoutEndsDeadlockAcrossDatabases() throws Exception {
+    CyclicBarrier locked = new CyclicBarrier(2);
+    FutureTask<Boolean> patient = new FutureTask<>(() -> {
+      commit(() -> {
+        insert(ORDERS);
+        locked.await();
+        locked.await();
+        insert(LEDGER);
+      });
+      return true;
+    });
+    Thread.startVirtualThread(patient);
+    locked.await();
+    jta.setTransactionTimeout(3);
+    jta.begin();
+    insert(LEDGER);
+    locked.await();
+    failure(SQLException.class, "TRANSACTION_TIMEOUT", () -> insert(ORDERS));
+    assertTrue(patient.get(), "the rows are free although this thread has not ended its transaction");
+    failure(RollbackException.class, "TRANSACTION_TIMEOUT", jta::commit);
+    assertEquals(List.of(ORDERS, LEDGER), stored());
+  }
+
+  @Test
+  void timeoutRunsUntilTheDecision() throws Exception {
+    jta.setTransactionTimeout(3);
+    pools.get(LEDGER).after(PREPARE, connection -> Await.equal(Status.STATUS_MARKED_ROLLBACK, jta::getStatus));
+    rollsBack("TRANSACTION_TIMEOUT", () -> insert(ORDERS, LEDGER));
+    assertFalse(pools.get(ORDERS).hasRun(DECIDE));
+  }
+
+  @Test
+  void prepareWithoutCleanResponseRollsBack() throws Exception {
+    pools.get(LEDGER).after(PREPARE, DISCONNECT);
+    rollsBack("the connection is lost", () -> insert(ORDERS, LEDGER));
+    pools.get(LEDGER).warnAt = PREPARE;
+    try {
+      rollsBack("may not be replicated", () -> insert(ORDERS, LEDGER));
+    } finally {
+      pools.get(LEDGER).warnAt = null;
+    }
+    assertFalse(pools.get(ORDERS).hasRun(DECIDE));
+  }
+
+  @ParameterizedTest
+  @ValueSource(strings = {ORDERS, MARIA})
+  void checkResolvesLostCommit(String decider) throws Exception {
+    use(decider, LEDGER);
+    pools.get(decider).before(DECIDE, DISCONNECT);
+    rollsBack("the connection is lost", () -> insert(decider, LEDGER));
+    pools.get(decider).after(DECIDE, DISCONNECT);
+    commit(() -> insert(decider, LEDGER));
+    assertEquals(2, stored().size());
+  }
+
+  @Test
+  void canceledWaitForStandbyIsNoDecision() throws Exception {
+    Postgres orders = pools.get(ORDERS).database;
+    String waiting = "FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE '%COMMIT' AND application_name LIKE '%JDBC%'";
+    FutureTask<Boolean> commit = new FutureTask<>(() -> {
+      commit(() -> insert(ORDERS, LEDGER));
+      return true;
+    });
+    try {
+      orders.query("ALTER SYSTEM SET synchronous_standby_names = 'absent'");
+      orders.query("SELECT pg_reload_conf()");
+      Await.equal(List.of("absent"), () -> orders.query("SHOW synchronous_standby_names"));
+      Thread.startVirtualThread(commit);
+      Await.equal(List.of("t"), () -> orders.query("SELECT pg_cancel_backend(pid) " + waiting));
+      Await.equal(true, () -> REQUESTS.stream().anyMatch(path -> path.endsWith("/check")));
+      assertEquals(1, JtaServers.prepared(pools.get(LEDGER).database).size());
+    } finally {
+      orders.query("ALTER SYSTEM RESET synchronous_standby_names");
+      orders.query("SELECT pg_reload_conf()");
+    }
+    assertTrue(commit.get());
+    assertEquals(List.of(ORDERS, LEDGER), stored());
+  }
+
+  @Test
+  void noIsNotReportedAfterTheCleanUp() throws Exception {
+    pools.get(ORDERS).after(DECIDE, connection -> { // what the agents do while the application is paused
+      endLedger("COMMIT");
+      pools.get(ORDERS).database.query("DELETE FROM assent_local.decision WHERE committed");
+      DISCONNECT.run(connection);
+    });
+    commit(() -> insert(ORDERS, LEDGER));
+    assertEquals(List.of(ORDERS, LEDGER), stored());
+    assertTrue(pools.get(LEDGER).hasRun("ROLLBACK PREPARED"), "the check has said no");
+  }
+
+  @Test
+  void unknownOutcomeIsLeftToTheAgents() throws Exception {
+    clusterIsDown = true;
+    pools.get(ORDERS).after(DECIDE, DISCONNECT);
+    failure(SystemException.class, "OUTCOME_UNKNOWN", () -> commit(() -> insert(ORDERS, LEDGER)));
+    assertFalse(pools.get(LEDGER).hasRun(" PREPARED "));
+    assertEquals(1, jta.branchesLeftToAgents());
+    Await.equal(List.of(ORDERS, LEDGER), this::stored);
+  }
+
+  @Test
+  void oneWriterWithoutResponseIsUnknown() throws Exception {
+    pools.get(ORDERS).after("COMMIT", DISCONNECT);
+    failure(SystemException.class, "OUTCOME_UNKNOWN", () -> commit(() -> insert(ORDERS)));
+    assertEquals(List.of(), REQUESTS);
+  }
+
+  @Test
+  void branchIsCommittedOnAnotherConnection() throws Exception {
+    pools.get(LEDGER).before("COMMIT PREPARED", DISCONNECT);
+    pools.get(AUDIT).after("COMMIT PREPARED", DISCONNECT);
+    commit(() -> insert(ORDERS, LEDGER, AUDIT));
+    assertEquals(List.of(ORDERS, LEDGER, AUDIT), stored());
+    assertEquals(0, jta.branchesLeftToAgents());
+  }
+
+  @Test
+  void overruledBranchIsReported() throws Exception {
+    pools.get(ORDERS).after(DECIDE, connection -> endLedger("ROLLBACK"));
+    try (Log log = new Log()) {
+      failure(HeuristicMixedException.class, "at ledger is ABORTED", () -> commit(() -> insert(ORDERS, LEDGER)));
+      assertEquals(1, log.count("OUTCOME_MIXED"));
+    }
+  }
+
+  @Test
+  void mariaDbDecidesWhereverItIsConfigured() throws Exception {
+    use(LEDGER, MARIA, AUDIT);
+    commit(() -> {
+      insert(LEDGER, MARIA, AUDIT);
+      jta.operations().add(mail());
+    });
+    assertEquals(List.of(LEDGER, AUDIT, MARIA), stored());
+    assertTrue(pools.get(MARIA).hasRun(DECIDE));
+    Await.equal(true, () -> fixture.actions.contains("mail " + id));
+  }
+
+  @ParameterizedTest
+  @ValueSource(strings = {"maria", "maria ledger"})
+  void mariaDbNoticesItsOwnRollback(String writers) throws Exception {
+    use(LEDGER, MARIA);
+    pools.get(MARIA).before("SELECT 'deadlock'", connection -> {
+      connection.rollback();
+      throw new SQLException("Deadlock found when trying to get lock", "40001");
+    });
+    rollsBack("ended early", () -> {
+      sql(MARIA, "INSERT INTO item VALUES (" + -id + ", '')");
+      assertThrows(SQLException.class, () -> sql(MARIA, "SELECT 'deadlock'"));
+      insert(writers.split(" "));
+    });
+  }
+
+  @Test
+  void commitsGoOnWhileTheClusterIsDown() throws Exception {
+    clusterIsDown = true;
+    try (Log log = new Log()) {
+      JtaManager passed = jta;
+      jta = manager(ORDERS, LEDGER);
+      FutureTask<Map<String, ProbeResult>> first = new FutureTask<>(jta::probe);
+      Thread.startVirtualThread(first);
+      ProbeResult silent = passed.probe().get(LEDGER);
+      assertTrue(silent.allowsCommits());
+      assertNotNull(silent.problem());
+      assertEquals(1, log.count("the probe of ledger has no result"));
+      assertFalse(first.get().get(LEDGER).allowsCommits());
+      rollsBack("PROBE_FAILED", () -> insert(ORDERS, LEDGER));
+
+      JtaManager unprobed = jta;
+      jta = passed;
+      commit(() -> insert(ORDERS, LEDGER));
+      assertEquals(List.of(ORDERS, LEDGER), stored());
+      clusterIsDown = false;
+      Await.equal(true, () -> unprobed.probeResults().values().stream().allMatch(ProbeResult::allowsCommits));
+    }
+  }
+
+  @Test
+  void copiedDatabaseStopsJointCommits() throws Exception {
+    Postgres copy = fixture.servers.createDatabase(SCHEMA);
+    Process dump = new ProcessBuilder("sh", "-c", "pg_dump --clean --if-exists \"$0\" | psql --quiet --set ON_ERROR_STOP=1 \"$1\"",
+        pools.get(LEDGER).database.uri().toString(), copy.uri().toString()).redirectErrorStream(true).start();
+    String output = new String(dump.getInputStream().readAllBytes());
+    assertEquals(0, dump.waitFor(), output);
+    FaultyPool ledger = pools.get(LEDGER);
+    try (var copied = copy.pool(2); Log log = new Log()) {
+      ledger.setTargetDataSource(copied);
+      assertFalse(jta.probe().get(LEDGER).allowsCommits());
+      assertEquals(1, log.count("PROBE_FAILED"));
+      rollsBack("PROBE_FAILED", () -> insert(ORDERS, LEDGER));
+      commit(() -> insert(ORDERS, AUDIT));
+      ledger.setTargetDataSource(ledger.pool);
+      Await.equal(new ProbeResult(true, null), () -> jta.probeResults().get(LEDGER));
+    } finally {
+      ledger.setTargetDataSource(ledger.pool);
+    }
+  }
+
+  @Test
+  void firstJointCommitProbes() throws Exception {
+    jta = manager(ORDERS, LEDGER);
+    commit(() -> insert(ORDERS, LEDGER));
+    assertEquals(2, REQUESTS.stream().filter(path -> path.endsWith("/check")).count());
+  }
+
+  @ParameterizedTest
+  @ValueSource(strings = {"", "ledger", "orders ledger"})
+  void idempotencyKeyCommitsOnce(String writers) throws Exception {
+    String[] services = writers.isEmpty() ? new String[0] : writers.split(" ");
+    TxOptions once = TxOptions.defaults().idempotencyKey("item/" + id);
+    commit(() -> {
+      insert(services);
+      jta.operations().add(once, mail());
+    });
+    RollbackException duplicate = assertThrows(RollbackException.class, () -> commit(() -> {
+      for (String service : services) {
+        sql(service, "DELETE FROM item WHERE id = " + id);
+      }
+      jta.operations().add(once, mail());
+    }));
+    assertInstanceOf(ReplayedException.class, duplicate.getCause());
+    assertEquals(List.of(services), stored());
+    Await.equal(1L, () -> fixture.actions.stream().filter(("mail " + id)::equals).count());
+  }
+
+  @Test
+  void operationsAndDatabasesFailTogether() throws Exception {
+    RollbackException declined = rollsBack("declined", () -> {
+      insert(ORDERS, LEDGER);
+      jta.operations().add(Operation.action("shop", "charge", "stolen"));
+    });
+    assertInstanceOf(AbortedException.class, declined.getCause());
+    rollsBack("refused by the trigger", () -> {
+      insert(ORDERS);
+      sql(LEDGER, "INSERT INTO item VALUES (" + id + ", 'refuse')");
+      jta.operations().add(Operation.action("shop", "charge", "early " + id));
+    });
+    assertFalse(fixture.actions.contains("early " + id), "deferred constraints precede the submission");
+    rollsBack("NOTIFY", () -> {
+      insert(ORDERS, LEDGER);
+      sql(LEDGER, "NOTIFY jobs");
+      jta.operations().add(Operation.action("shop", "charge", "card " + id), mail());
+    });
+    Await.equal(true, () -> fixture.actions.contains("-card " + id));
+    assertFalse(fixture.actions.contains("mail " + id));
+  }
+
+  @Test
+  void callbackMayWriteToAnotherDatabase() throws Exception {
+    pools.get(ORDERS).after(DECIDE, DISCONNECT);
+    commit(() -> {
+      insert(ORDERS);
+      jta.operations().add(Operation.action("shop", "charge", "card " + id), mail());
+      jta.operations().beforeCommit(ready ->
+          sql(LEDGER, "INSERT INTO item VALUES (" + id + ", " + ready.branches().getFirst().results().getFirst() + ")"));
+    });
+    assertEquals(List.of("42"), pools.get(LEDGER).database.query("SELECT note FROM item WHERE id = " + id));
+    Await.equal(true, () -> fixture.actions.contains("mail " + id));
+  }
+
+  @Test
+  void operationsCannotWaitForOwnRows() throws Exception {
+    rollsBack("LOCKS_UNSUPPORTED", () -> {
+      insert(ORDERS);
+      jta.operations().add(TxOptions.locking(Lock.exclusive("item")), mail());
+    });
+    rollsBack("OPERATION_ON_OWN_DATABASE", () -> {
+      insert(ORDERS, LEDGER);
+      jta.operations().add(Operation.of(LEDGER, Map.of()));
+    });
+    assertEquals(List.of(), REQUESTS);
+  }
+}
