@@ -2,7 +2,7 @@
 # Usage: test.sh [--boot3 | --mysql], with the variables below set.
 # Lints, builds and tests the SDK. With --boot3, the tests run on Spring Boot 3.5 and the oldest supported libraries.
 # With ASSENT_TEST_MATRIX=whole, plain JDBC and Spring each get both conformance suites in full, and the
-# differential tables cover Envers and Spring Data Redis, which needs redis-server.
+# differential tables cover Envers and Spring Data Redis, which needs redis-server. ASSENT_TEST_RABBITMQ_URL then names a broker.
 # With --mysql, only own branches are tested, and ASSENT_TEST_DSN is the mysql:// URL of an empty database.
 set -euo pipefail
 : "${ASSENT_BIN:?the assent binary}" "${ASSENT_TEST_DSN:?a postgres:// URL of a superuser}"
@@ -122,6 +122,6 @@ else
 fi
 wait
 if [ "${ASSENT_TEST_MATRIX:-}" = whole ]; then # last, because it changes the class path
-  check maven package $variant -Padd-ons -Dtest=AddOnsTest -Dsurefire.failIfNoSpecifiedTests=false
+  check maven package $variant -Padd-ons -Dtest=AddOnsTest,JtaListenerTest -Dsurefire.failIfNoSpecifiedTests=false
 fi
 [ ! -e "$tmp/failed" ]

@@ -10,7 +10,7 @@
   <description>Tests, conformance programs, the relay and the benchmark. Not released.</description>
 
   <properties>
-    <excluded-tests>**/AddOnsTest.java</excluded-tests>
+    <excluded-tests>%regex[.*/(AddOnsTest|JtaListenerTest|OrderListener)\.java]</excluded-tests>
   </properties>
 
   <dependencyManagement>
@@ -199,7 +199,7 @@
       </dependencies>
     </profile>
     <profile>
-      <!-- For AddOnsTest alone, because Hibernate and Spring Boot would activate these libraries in every other test. -->
+      <!-- For the excluded tests alone, because Hibernate and Spring Boot would activate these libraries in every other test. -->
       <id>add-ons</id>
       <properties>
         <excluded-tests>none</excluded-tests>
@@ -218,6 +218,11 @@
         <dependency>
           <groupId>org.springframework.data</groupId>
           <artifactId>spring-data-redis</artifactId>
+          <scope>test</scope>
+        </dependency>
+        <dependency>
+          <groupId>org.springframework.amqp</groupId>
+          <artifactId>spring-rabbit</artifactId>
           <scope>test</scope>
         </dependency>
         <dependency>

@@ -10,6 +10,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/test/support/mysqltest"
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
+	"github.com/assent-tx/assent/internal/test/support/rabbittest"
 	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
@@ -40,10 +41,13 @@ func TestSDK(t *testing.T) {
 	for _, language := range languages {
 		t.Run(language, func(t *testing.T) {
 			t.Parallel() // much of the time goes to downloads and to the timeouts of conformance cases
-			runScript(t, language, "test.sh", testEnv(t))
-			if language == "java" && os.Getenv(testkit.MatrixVariable) == "whole" {
-				runScript(t, language, "test.sh", testEnv(t), "--boot3")
+			if language != "java" || os.Getenv(testkit.MatrixVariable) != "whole" {
+				runScript(t, language, "test.sh", testEnv(t))
+				return
 			}
+			broker := "ASSENT_TEST_RABBITMQ_URL=" + rabbittest.Start(t).URL("%2F")
+			runScript(t, language, "test.sh", append(testEnv(t), broker))
+			runScript(t, language, "test.sh", append(testEnv(t), broker), "--boot3")
 		})
 	}
 }

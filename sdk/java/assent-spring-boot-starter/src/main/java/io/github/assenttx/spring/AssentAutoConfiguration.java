@@ -6,6 +6,7 @@ import io.github.assenttx.Database;
 import io.github.assenttx.Jackson2Codec;
 import io.github.assenttx.Jackson3Codec;
 import io.github.assenttx.Participant;
+import java.lang.System.Logger.Level;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
@@ -66,7 +67,9 @@ public class AssentAutoConfiguration {
       builder.own(properties.own(), database.getObject());
     }
     customizers.orderedStream().forEach(customizer -> customizer.customize(builder));
-    return builder.build();
+    Assent assent = builder.build();
+    System.getLogger("io.github.assenttx").log(Level.INFO, "Assent's endpoints are " + assent.endpoints());
+    return assent;
   }
 
   @Bean

@@ -3,6 +3,7 @@ package io.github.assenttx.spring;
 import io.github.assenttx.Database;
 import java.time.Duration;
 import java.util.List;
+import java.util.Map;
 import org.jspecify.annotations.Nullable;
 import org.springframework.boot.context.properties.ConfigurationProperties;
 import org.springframework.boot.context.properties.bind.DefaultValue;
@@ -26,13 +27,15 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
  * @param trackSavepoints Whether to ask the database which operations have survived savepoints in plain SQL.
  * @param lateConstraints Whether PostgreSQL checks a local commit's deferred constraints only at its COMMIT.
  * @param reserveFirstLimit How many calls of ReserveFirstTemplate may have submitted and lack a connection.
+ * @param databases Service name of each DataSource bean's agent, so that a plain transaction can span these databases. A hyphen leaves a
+ *     DataSource outside transactions.
  */
 @ConfigurationProperties(value = "assent", ignoreUnknownFields = false)
 public record AssentProperties(@DefaultValue("true") boolean enabled, @DefaultValue List<String> endpoints, @Nullable String own,
     @Nullable Integer poolSize, Database.@Nullable Isolation isolation, @Nullable Duration deadline,
     @DefaultValue("WARN") Unjoined unjoinedRequests, @DefaultValue Service participant, @Nullable String decidedBy,
     boolean failFast, boolean returnEarly, @DefaultValue("true") boolean trackSavepoints, boolean lateConstraints,
-    @DefaultValue("128") int reserveFirstLimit) {
+    @DefaultValue("128") int reserveFirstLimit, @DefaultValue Map<String, String> databases) {
   /** The treatment of a request that does not join its caller's transaction. */
   public enum Unjoined {
     /** Log a warning. */

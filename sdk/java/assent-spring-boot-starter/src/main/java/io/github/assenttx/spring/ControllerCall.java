@@ -10,6 +10,8 @@ final class ControllerCall {
 
   /** The request's method and path. */
   final String request;
+  /** Whether the JTA transaction that is beginning has the propagation REQUIRES_NEW. */
+  boolean beginningSeparate;
   private boolean beginningBranch;
   private @Nullable Outermost outermost;
 
@@ -61,11 +63,15 @@ final class ControllerCall {
    * after-commit listeners, so their transactions are inside it too.
    */
   @Nullable Outermost add(TransactionExecution transaction) {
-    if (outermost != null && !outermost.transaction.isCompleted()) {
+    if (isInTransaction()) {
       return null;
     }
     outermost = new Outermost(transaction);
     return beginningBranch ? null : outermost;
+  }
+
+  boolean isInTransaction() {
+    return outermost != null && !outermost.transaction.isCompleted();
   }
 
   @Nullable Outermost find(@Nullable TransactionExecution transaction) {

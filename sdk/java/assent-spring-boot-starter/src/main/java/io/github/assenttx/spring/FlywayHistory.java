@@ -32,6 +32,13 @@ final class FlywayHistory implements BeanPostProcessor {
         UNION ALL SELECT routine_schema, routine_name FROM information_schema.routines) o (namespace, name)
       WHERE o.namespace = ? OR find_in_set(o.namespace, ?)""";
 
+  /** The bean's init method may be {@code migrate}. */
+  @Override
+  public Object postProcessBeforeInitialization(Object bean, String name) {
+    return postProcessAfterInitialization(bean, name);
+  }
+
+  /** The product of a FactoryBean is seen only here. */
   @Override
   public Object postProcessAfterInitialization(Object bean, String name) {
     if (bean instanceof Flyway flyway && flyway.getConfiguration().getDataSource() != null) {

@@ -14,8 +14,9 @@ import org.springframework.core.env.Environment;
 import org.springframework.core.task.SimpleAsyncTaskExecutor;
 
 /**
- * Checks that the coordinator is ready and the participant is registered. Unless the application has asked for this check, it neither
- * fails nor stalls the application's health: a probe would otherwise remove every instance when the coordinator is down.
+ * Checks that the coordinator is ready, the participant is registered, and the databases' probes have passed. Unless the application has
+ * asked for this check, it neither fails nor stalls the application's health: every instance would otherwise be removed when the
+ * coordinator is down.
  */
 final class HealthCheck {
   /** Well below one second, the default timeout of a probe in Kubernetes. */
@@ -23,15 +24,17 @@ final class HealthCheck {
 
   private final Assent assent;
   private final ObjectProvider<InstanceLifecycle> instance;
+  private final ObjectProvider<JtaLifecycle> jta;
   private final boolean required;
   private CompletableFuture<Boolean> probe = CompletableFuture.completedFuture(false);
   private boolean wasReady;
 
   record Group(@DefaultValue Set<String> include) {}
 
-  HealthCheck(Assent assent, ObjectProvider<InstanceLifecycle> instance, Environment environment) {
+  HealthCheck(Assent assent, ObjectProvider<InstanceLifecycle> instance, ObjectProvider<JtaLifecycle> jta, Environment environment) {
     this.assent = assent;
     this.instance = instance;
+    this.jta = jta;
     Map<String, Group> groups =
         Binder.get(environment).bind("management.endpoint.health.group", Bindable.mapOf(String.class, Group.class)).orElse(Map.of());
     this.required = environment.getProperty("management.health.assent.enabled", Boolean.class, false)
@@ -46,6 +49,7 @@ final class HealthCheck {
         checks.put("registered", lifecycle.isRegistered());
       }
     });
+    jta.ifAvailable(lifecycle -> checks.putAll(lifecycle.health()));
     return checks;
   }
 

@@ -20,8 +20,8 @@ class HealthConfiguration {
     @Bean
     @ConditionalOnMissingBean(name = "assentHealthIndicator")
     org.springframework.boot.actuate.health.HealthIndicator assentHealthIndicator(Assent assent,
-        ObjectProvider<InstanceLifecycle> instance, Environment environment) {
-      HealthCheck check = new HealthCheck(assent, instance, environment);
+        ObjectProvider<InstanceLifecycle> instance, ObjectProvider<JtaLifecycle> jta, Environment environment) {
+      HealthCheck check = new HealthCheck(assent, instance, jta, environment);
       return () -> {
         Map<String, Boolean> checks = check.run();
         return org.springframework.boot.actuate.health.Health.status(check.status(checks)).withDetails(checks).build();
@@ -35,8 +35,8 @@ class HealthConfiguration {
     @Bean
     @ConditionalOnMissingBean(name = "assentHealthIndicator")
     org.springframework.boot.health.contributor.HealthIndicator assentHealthIndicator(Assent assent,
-        ObjectProvider<InstanceLifecycle> instance, Environment environment) {
-      HealthCheck check = new HealthCheck(assent, instance, environment);
+        ObjectProvider<InstanceLifecycle> instance, ObjectProvider<JtaLifecycle> jta, Environment environment) {
+      HealthCheck check = new HealthCheck(assent, instance, jta, environment);
       return () -> {
         Map<String, Boolean> checks = check.run();
         return org.springframework.boot.health.contributor.Health.status(check.status(checks)).withDetails(checks).build();

@@ -11,7 +11,7 @@ import org.springframework.jdbc.support.SQLStateSQLExceptionTranslator;
 
 /**
  * Adds the work of other services to a plain {@code @Transactional}, whose commit then decides all of it. This bean exists if
- * {@code assent.decided-by} names the agent on the application's database.
+ * {@code assent.decided-by} or {@code assent.databases} names the agent on the application's database.
  */
 public class LocalCommits {
   LocalCommits() {}
@@ -24,7 +24,7 @@ public class LocalCommits {
    */
   public void add(Operation... operations) {
     try {
-      PendingCommit.current().add(operations);
+      current().add(operations);
     } catch (SQLException e) {
       throw translate(e);
     }
@@ -33,7 +33,7 @@ public class LocalCommits {
   /** Also sets the idempotency key, labels, locks and timeouts, which a transaction can do once. */
   public void add(TxOptions options, Operation... operations) {
     try {
-      PendingCommit.current().add(options, operations);
+      current().add(options, operations);
     } catch (SQLException e) {
       throw translate(e);
     }
@@ -42,7 +42,7 @@ public class LocalCommits {
   /** See {@link Operations#beforeCommit}. The callback's changes to entities are flushed. */
   public void beforeCommit(Operations.Callback callback) {
     try {
-      PendingCommit.addCallback(callback);
+      addCallback(callback);
     } catch (SQLException e) {
       throw translate(e);
     }
@@ -51,10 +51,18 @@ public class LocalCommits {
   /** Returns the operations that the current transaction would submit now. It serves a {@code @Transactional} test, which never commits. */
   public List<Operation> pending() {
     try {
-      return PendingCommit.current().pending();
+      return current().pending();
     } catch (SQLException e) {
       throw translate(e);
     }
+  }
+
+  Operations current() {
+    return PendingCommit.current();
+  }
+
+  void addCallback(Operations.Callback callback) throws SQLException {
+    PendingCommit.addCallback(callback);
   }
 
   static DataAccessException translate(SQLException e) {

@@ -51,6 +51,9 @@ final class UnjoinedWrites implements TransactionExecutionListener {
   public void afterBegin(TransactionExecution transaction, @Nullable Throwable failure) {
     ControllerCall call = ControllerCall.current();
     ControllerCall.Outermost local = call == null || failure != null || !transaction.isNewTransaction() ? null : call.add(transaction);
+    if (manager instanceof AssentJtaTransactionManager) { // see UnjoinedJtaWrites
+      return;
+    }
     if (local == null || transaction.isReadOnly() || Tx.find().isPresent()) { // the last is requiresNew without an own branch
       return;
     }
@@ -74,10 +77,16 @@ final class UnjoinedWrites implements TransactionExecutionListener {
       return;
     }
     String name = transaction.getTransactionName().isEmpty() ? "a local transaction" : transaction.getTransactionName();
+    throw refuse(assent.getObject(), call, name, "use @AssentJoin");
+  }
+
+  /** Aborts the caller's transaction, and returns the exception that rolls back the local one. */
+  static IllegalStateException refuse(Assent assent, ControllerCall call, String transaction, String remedy) {
     CurrentRequest.markHandled(); // or else UnjoinedFilter would report the request again
-    assent.getObject().refuseJoin(CurrentRequest::header);
-    throw new IllegalStateException("NOT_JOINED: " + call.request + " has the header " + Tx.HEADER + ", but " + name + " writes outside "
-        + "that transaction: use @AssentJoin, or @Transactional(propagation = REQUIRES_NEW) if the write must survive an abort");
+    assent.refuseJoin(CurrentRequest::header);
+    return new IllegalStateException("NOT_JOINED: " + call.request + " has the header " + Tx.HEADER + ", but " + transaction
+        + " writes outside that transaction: " + remedy
+        + ", or @Transactional(propagation = REQUIRES_NEW) if the write must survive an abort");
   }
 
   private boolean hasWritten(TransactionStatus status, WriteDetector detector) {

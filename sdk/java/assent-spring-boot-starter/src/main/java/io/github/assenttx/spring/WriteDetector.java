@@ -5,6 +5,7 @@ import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.sql.Savepoint;
 import java.sql.Statement;
+import java.util.function.Supplier;
 import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
 import org.springframework.jdbc.datasource.ConnectionHolder;
@@ -26,11 +27,11 @@ final class WriteDetector {
   /** A write raises both. A query's internal temporary table raises only the rows, and an UPDATE without a match only the statements. */
   private record Counters(long statements, long rows) {}
 
-  private final ConnectionHolder holder;
+  private final Supplier<Connection> source;
   private final @Nullable Counters atBegin;
 
-  private WriteDetector(ConnectionHolder holder, @Nullable Counters atBegin) {
-    this.holder = holder;
+  private WriteDetector(Supplier<Connection> source, @Nullable Counters atBegin) {
+    this.source = source;
     this.atBegin = atBegin;
   }
 
@@ -39,17 +40,22 @@ final class WriteDetector {
     for (var resource : TransactionSynchronizationManager.getResourceMap().entrySet()) {
       if (resource.getValue() instanceof ConnectionHolder holder) {
         // A lazy connection must stay lazy, because the application may not have chosen its database yet.
-        boolean counted = !(resource.getKey() instanceof DataSource source && LazyConnections.isLazy(source))
-            && holder.getConnection().getMetaData().getDatabaseProductName().matches("MySQL.*|MariaDB.*");
-        return new WriteDetector(holder, counted ? counters(holder.getConnection()) : null);
+        boolean lazy = resource.getKey() instanceof DataSource source && LazyConnections.isLazy(source);
+        return lazy ? new WriteDetector(holder::getConnection, null) : watch(holder::getConnection);
       }
     }
     return null;
   }
 
+  /** Watches the transaction that has just begun on a connection. */
+  static WriteDetector watch(Supplier<Connection> source) throws SQLException {
+    boolean counted = source.get().getMetaData().getDatabaseProductName().matches("MySQL.*|MariaDB.*");
+    return new WriteDetector(source, counted ? counters(source.get()) : null);
+  }
+
   /** Throws if the database cannot say. The transaction can then still commit. */
   boolean hasWritten() throws SQLException {
-    Connection connection = holder.getConnection();
+    Connection connection = source.get();
     if (atBegin != null) {
       Counters now = counters(connection);
       return now.statements > atBegin.statements && now.rows > atBegin.rows;

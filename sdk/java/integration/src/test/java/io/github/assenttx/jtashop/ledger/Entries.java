@@ -1,0 +1,6 @@
+package io.github.assenttx.jtashop.ledger;
+
+import org.springframework.data.jpa.repository.JpaRepository;
+
+/** The repository of the ledger. */
+public interface Entries extends JpaRepository<Entry, Long> {}
