@@ -606,8 +606,7 @@ func TestRegisterThroughAnyNode(t *testing.T) {
 	}
 }
 
-// Results are best effort, so they are omitted if they do not fit in a response. The vote is
-// still delivered.
+// Results that do not fit in a response must not cost the vote. A duplicate learns of the omission from the row.
 func TestOversizedResultsAreOmitted(t *testing.T) {
 	db := openLedger(t, ledgerFile(t))
 	large := json.RawMessage(`"` + strings.Repeat("x", 600_000) + `"`)
@@ -618,7 +617,9 @@ func TestOversizedResultsAreOmitted(t *testing.T) {
 	})
 	body := `{"transaction":"` + id(8) + `","branch":1,"service":"ledger","phase":"prepare","attempt":1,"term":1,"token":"1"` +
 		`,"operations":[{"payload":1}],"count":1,"digest":"` + participant.Digest([]json.RawMessage{[]byte(`1`)}) + `"}`
-	if w := post(t, p.Handler(), "/prepare", body); w.Code != 200 || strings.TrimSpace(w.Body.String()) != `{"vote":"yes"}` {
-		t.Errorf("response = %d %.100s, want yes without results", w.Code, w.Body)
+	for range 2 {
+		if w := post(t, p.Handler(), "/prepare", body); w.Code != 200 || strings.TrimSpace(w.Body.String()) != `{"vote":"yes","results_omitted":true}` {
+			t.Errorf("response = %d %.100s, want yes with the omission", w.Code, w.Body)
+		}
 	}
 }

@@ -69,7 +69,7 @@ type Target struct {
 	NoForget bool // it keeps every outcome forever, or forgets by other means
 	NoStatus bool // it has no status URL
 	// VolatileResults means that a restart loses the results of prepared branches. Until the commit, a
-	// duplicate prepare may then get a yes vote without results. After the commit it must get the
+	// duplicate prepare may then get a yes vote with results_pending instead. After the commit it must get the
 	// original results again.
 	VolatileResults bool
 

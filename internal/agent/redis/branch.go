@@ -57,9 +57,10 @@ func (d *database) Prepare(ctx context.Context, c *participant.Call) (participan
 		v.Position = refusedOperation(reason, len(c.Operations))
 	default:
 		v.Results = b.results(values)
+		v.ResultsOmitted = v.Results == nil && len(b.commands) > 0
 	}
 	d.metrics.voted(v.Vote, class)
-	if v.Vote != "no" && v.Results == nil && class != "" {
+	if v.ResultsOmitted && class != "" {
 		d.log.Warn("results of a prepare are omitted: too large", "transaction", c.Transaction, "branch", c.Branch, "limit_bytes", maxResultBytes)
 	}
 	return v, nil

@@ -197,18 +197,36 @@ func TestInvalidCommandsAndFailedChecksVoteNo(t *testing.T) {
 func TestResultsAreEncodedAndLimitedInSize(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
-	f.do("SET binary \xff\x01; SETRANGE zeros 100000 x; SETRANGE large 600000 x")
+	f.do("SET binary \xff\x01; SETRANGE zeros 200000 x; SETRANGE large 600000 x")
 	v := f.vote(newBranch(commands(`{"op":"get","key":"none"}`), commands(`{"op":"get","key":"binary"},{"op":"get","key":"none"}`)), "read_only")
 	if got, want := fmt.Sprintf("%s", v.Results), `[{"commands":[{"value":null}]} {"commands":[{"value_base64":"/wE="},{"value":null}]}]`; got != want {
 		t.Errorf("results %s, want %s", got, want)
 	}
 	for _, key := range []string{"zeros", "large"} { // too large once escaped, and too large as it is
-		if v := f.vote(newBranch(commands(`{"op":"get","key":"`+key+`"}`)), "read_only"); v.Results != nil {
-			t.Errorf("%s: %d bytes of results", key, len(v.Results[0]))
+		for _, onePhase := range []bool{false, true} {
+			take := newBranch(commands(`{"op":"get","key":"` + key + `"},{"op":"delete","key":"` + key + `"}`))
+			take.OnePhase = onePhase
+			if v := f.vote(take, "no"); !strings.Contains(v.Reason, "more than 512000 bytes") || v.Retryable {
+				t.Errorf("%s: vote = %+v", key, v)
+			}
+			f.expect("EXISTS "+key, "1")
 		}
 	}
-	if !strings.Contains(f.log.String(), "omitted") || metrictest.Value(f, f.registry, "assent_agent_votes_total", `vote="read_only"`) != 3 {
-		t.Errorf("%v read_only votes; log: %s", metrictest.Value(f, f.registry, "assent_agent_votes_total", `vote="read_only"`), f.log)
+	f.do("SETRANGE escaped 160000 x") // 960,000 bytes as JSON
+	if v := f.vote(newBranch(commands(`{"op":"get","key":"escaped"}`)), "read_only"); len(v.Results) != 1 || v.ResultsOmitted {
+		t.Errorf("%d results of a value that fits; omitted: %t", len(v.Results), v.ResultsOmitted)
+	}
+
+	set := `{"op":"set","key":"big","value":"` + strings.Repeat("x", maxResultBytes) + `"}`
+	f.vote(newBranch(commands(`{"op":"get","key":"binary"},`+set)), "no")
+	write := newBranch(commands(set + "," + addTo("n")))
+	for range 2 { // the duplicate says the same
+		if v := f.vote(write, "yes"); v.Results != nil || !v.ResultsOmitted {
+			t.Errorf("a large set has %d results; omitted: %t", len(v.Results), v.ResultsOmitted)
+		}
+	}
+	if !strings.Contains(f.log.String(), "omitted") {
+		t.Errorf("log: %s", f.log)
 	}
 }
 

@@ -25,7 +25,7 @@ const (
 	maxBranchBytes    = 4 << 20
 	maxNameBytes      = 4 << 10 // of a key or field
 	maxStreamFields   = 256
-	maxResultBytes    = 512_000
+	maxResultBytes    = 1_040_000 // as JSON: the limit of prepare.lua, and room for the framing of each command
 	maxInteger        = 1<<53 - 1 // Lua's numbers are exact up to here
 	maxTTL            = 100 * 365 * 24 * time.Hour
 )
@@ -268,7 +268,7 @@ func (b *branch) withSetValues(stored []any) []any {
 		switch {
 		case c.Op == "set":
 			values = append(values, *c.Value)
-		case len(stored) == 0: // the values were too large to store
+		case len(stored) == 0: // an older agent has found the values too large to store
 			return nil
 		default:
 			values, stored = append(values, stored[0]), stored[1:]
@@ -277,8 +277,7 @@ func (b *branch) withSetValues(stored []any) []any {
 	return values
 }
 
-// results groups the commands' values by operation. It returns nil if there are none, or if they are too large
-// for a response.
+// results groups the commands' values by operation. It returns nil if they are too large for a response.
 func (b *branch) results(stored []any) []json.RawMessage {
 	values := b.withSetValues(stored)
 	if len(values) != len(b.commands) {

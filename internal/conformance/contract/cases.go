@@ -272,8 +272,8 @@ var baseCases = []branchCase{
 		}
 		same("of a duplicate")
 		e.restart()
-		if !e.suite.target.VolatileResults || len(b.expect("prepare", "yes").Results) > 0 {
-			same("after a restart")
+		if !e.suite.target.VolatileResults || !b.expect("prepare", "yes").ResultsPending {
+			same("after a restart, without results_pending")
 		}
 		b.expect("commit", "done")
 		same("after the commit")

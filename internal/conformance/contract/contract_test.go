@@ -285,7 +285,7 @@ func TestVolatileResultsMayBeLostOnRestart(t *testing.T) {
 		return target
 	}
 	passes(t, volatile("hides results at restart"))
-	for _, bug := range []string{"loses results", "forgets results at restart", "forgets the first results"} {
+	for _, bug := range []string{"loses results", "hides results silently", "forgets results at restart", "forgets the first results"} {
 		if failed := failing(volatile(bug)); failed["results are repeated"] == "" {
 			t.Errorf("%s: not caught; caught by: %v", bug, failed)
 		}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/conformance"
+	"github.com/assent-tx/assent/internal/node/rm"
 )
 
 // handlerCases check how a participant deals with unusual payloads, and with work that fails or is slow.
@@ -32,7 +33,15 @@ var handlerCases = []branchCase{
 		// The call exceeds the default limits of most web frameworks, and its results exceed that of a response.
 		large := e.echo(`"` + strings.Repeat("x", 48<<10) + `"`)
 		b := e.branch(slices.Repeat([]Payload{large}, 64)...)
-		b.conclude(b.expect("prepare", "yes", "no"))
+		vote := b.expect("prepare", "yes", "no")
+		if vote.Kind == rm.Yes {
+			for _, yes := range []response{vote, b.expect("prepare", "yes")} {
+				if len(yes.Results) == 0 && !yes.ResultsOmitted {
+					e.Fatalf("the vote has neither results nor results_omitted: %s", yes)
+				}
+			}
+		}
+		b.conclude(vote)
 	}},
 	{name: "an invalid payload gets a no vote", doc: operationsDoc, needs: []feature{hasInvalid}, run: func(e *env) {
 		for _, invalid := range e.suite.target.Invalid {

@@ -59,6 +59,7 @@ func TestHandlerAndFenceCasesDetectFaults(t *testing.T) {
 		{"drops NUL", "escapes and non-ASCII text keep their meaning"},
 		{"limits bodies to 100 KB", "a large prepare gets a vote"},
 		{"returns results of any size", "a large prepare gets a vote"},
+		{"drops large results silently", "a large prepare gets a vote"},
 		{"fails instead of refusing", "an invalid payload gets a no vote"},
 		{"refuses instead of failing", "a failure is not a vote"},
 		{"fails instead of refusing", "a violated constraint gets a final no vote"},
@@ -199,8 +200,10 @@ func (m *model) asDigested(payloads []json.RawMessage) []json.RawMessage {
 
 func (m *model) echo(payload json.RawMessage) []json.RawMessage {
 	switch {
-	case len(payload) > 10_000 && m.bug != "returns results of any size":
+	case len(payload) > 10_000 && m.bug == "drops large results silently":
 		return nil
+	case len(payload) > 10_000 && m.bug != "returns results of any size":
+		return []json.RawMessage{nil} // see vote
 	case m.bug == "rounds numbers":
 		payload = reencoded(payload)
 	case m.bug == "drops NUL":

@@ -104,7 +104,9 @@ type modelAnswer struct {
 
 func vote(v string, results []json.RawMessage) modelAnswer {
 	body := map[string]any{"vote": v}
-	if len(results) > 0 {
+	if len(results) > 0 && results[0] == nil { // too large
+		body["results_omitted"] = true
+	} else if len(results) > 0 {
 		body["results"] = results
 	}
 	return modelAnswer{200, body}
@@ -267,8 +269,10 @@ func (m *model) prepare(c *modelCall, key string, row *modelRow) modelAnswer {
 			return vote("read_only", row.results)
 		case m.bug == "no after commit" && row.state == "committed":
 			return vote("no", nil)
-		case m.bug == "loses results", row.hidden && row.state == "prepared":
+		case m.bug == "loses results", row.hidden && row.state == "prepared" && m.bug == "hides results silently":
 			return vote("yes", nil)
+		case row.hidden && row.state == "prepared":
+			return modelAnswer{200, map[string]any{"vote": "yes", "results_pending": true}}
 		default:
 			return vote("yes", row.results)
 		}
@@ -445,7 +449,7 @@ func (m *model) restart() {
 		for _, row := range m.rows {
 			row.results = nil
 		}
-	case "hides results at restart":
+	case "hides results at restart", "hides results silently":
 		for _, row := range m.rows {
 			row.hidden = true
 		}

@@ -98,7 +98,7 @@ func (d Plain) Conclude(ctx context.Context, tx *sql.Tx, c *Call, end Conclusion
 	if end.Open {
 		err = b.Settle(ctx, tx, c, r)
 	} else if end.Changed {
-		results, _ := store.EncodeList(r.Results) // the participant has validated them
+		results, _ := store.EncodeResults(r.Results) // the participant has validated them
 		err = exec(ctx, tx, "record results", b.Queries.Vote, r.State, b.Dialect.List(results), r.ReasonColumn(), c.Transaction, c.Branch)
 	}
 	if err == nil && (end.Open || c.OnePhase) {

@@ -79,7 +79,7 @@ func (r *Row) Columns(list func([]byte) any) ([]any, error) {
 	if err != nil {
 		return nil, err
 	}
-	results, err := EncodeList(r.resultsColumn())
+	results, err := EncodeResults(r.resultsColumn())
 	return []any{
 		r.State, r.Digest, int64(r.OpCount), r.OnePhase, r.Token, int64(r.Term),
 		list(operations), list(results), r.ReasonColumn(), time.Now().UnixMilli(),
@@ -140,6 +140,21 @@ func ReadRow(ctx context.Context, q Querier, query string, key protocol.BranchKe
 		r.readMarks()
 	}
 	return &r, nil
+}
+
+// OmittedResults stands for results that are too large to store. Its column is an empty array, which older versions read
+// as no results. A branch without results has a nil list, and NULL in the column.
+var OmittedResults = []json.RawMessage{}
+
+// AreOmitted reports whether results are OmittedResults.
+func AreOmitted(results []json.RawMessage) bool { return results != nil && len(results) == 0 }
+
+// EncodeResults is like EncodeList, but keeps OmittedResults apart from no results.
+func EncodeResults(results []json.RawMessage) ([]byte, error) {
+	if AreOmitted(results) {
+		return []byte("[]"), nil
+	}
+	return EncodeList(results)
 }
 
 // EncodeList encodes a JSON array. It returns nil for an empty list.

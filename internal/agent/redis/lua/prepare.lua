@@ -1,7 +1,7 @@
 -- Prepares a branch, or repeats its vote. ARGV[2] holds its commands.
 -- Returns {vote, class, reason, results}. The class is empty for a repeated vote.
 
-local maxResultBytes = 512000
+local maxResultBytes, maxEncodedBytes = 512000, 1000000
 
 local function no(class, reason) return {'no', class, reason, {}} end
 
@@ -22,11 +22,16 @@ local function refuse(class, reason)
   return flush({class == 'reserved' and 'conflict' or 'no', class, reason, {}})
 end
 
--- bounded returns results, or none if they are too large for a response.
-local function bounded(results)
-  local bytes = 0
-  for _, value in ipairs(results) do bytes = bytes + (value and #value or 0) end
-  return bytes <= maxResultBytes and results or {}
+-- fitResponse reports whether the values of all commands fit into a response, as JSON strings or in base64.
+local function fitResponse(commands, results)
+  local values, bytes, encodedBytes = {}, 0, 0
+  for _, value in ipairs(results) do table.insert(values, value or '') end
+  for _, c in ipairs(commands) do table.insert(values, c.op == 'set' and c.value or '') end
+  for _, value in ipairs(values) do bytes = bytes + #value end
+  if bytes > maxResultBytes then return false end
+  if 6 * bytes <= maxEncodedBytes then return true end -- the longest escape of a byte is \u0000
+  for _, value in ipairs(values) do encodedBytes = encodedBytes + math.max(#cjson.encode(value), #value * 4 / 3) end
+  return encodedBytes <= maxEncodedBytes
 end
 
 -- persistField removes a field's expiry, if possible by writing its value again. After HPERSIST, the field could still
@@ -78,8 +83,9 @@ if call.forgotten or belowWatermark() then -- write no record, because it might 
 end
 if call.refusal then return refuse('payload', call.refusal) end
 
-local commands = cjson.decode(ARGV[2])
+local commands, gets = cjson.decode(ARGV[2]), false
 for _, c in ipairs(commands) do
+  gets = gets or c.op == 'get'
   -- Even a read of a reserved key is refused: the holder's transaction may have committed, so the stored value may be
   -- out of date. A holder that has lost its record to an eviction can never commit, so its reservation is void.
   local holder = run('HGET', reservedKey, c.key)
@@ -95,7 +101,12 @@ end
 local plan, class, reason = evaluate(commands, false)
 if not plan then return refuse(class, reason) end
 
-local results = bounded(plan.results)
+-- A later command may delete what a get returns, so such results must never be omitted. The other commands return only
+-- counters and the client's own values.
+local results = plan.results
+if gets and not fitResponse(commands, results) then
+  return refuse('limit', 'the results have more than ' .. maxResultBytes .. ' bytes, or ' .. maxEncodedBytes .. ' as JSON: get less at once')
+end
 local function createWithResults(state, ...)
   create(state, 'digest', call.digest, 'one_phase', call.one_phase and '1' or '0', 'results', cmsgpack.pack(results), ...)
 end
