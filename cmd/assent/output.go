@@ -161,7 +161,7 @@ func transactionText(out io.Writer, t *rest.Transaction) {
 		row(w, "KEY", "and others that are not recorded")
 	}
 	if t.Archived {
-		row(w, "ARCHIVED", "it comes from the history, which keeps no payloads or results")
+		row(w, "ARCHIVED", "it comes from the history, which keeps no payloads")
 	}
 	_ = w.Flush() // writes to a buffer, so it cannot fail
 	if len(t.Branches) == 0 {
@@ -185,7 +185,7 @@ func transactionText(out io.Writer, t *rest.Transaction) {
 		}
 	}
 	if slices.ContainsFunc(t.Branches, func(b rest.Branch) bool { return b.ResultsOmitted }) {
-		fmt.Fprintln(out, "\nData is omitted if it is too large for the response, or if you lack the read-data role.")
+		fmt.Fprintln(out, "\nData is omitted if it is too large, if it is no longer stored, or if you lack the read-data role.\nOnly the owner sees the results in the history.")
 	}
 }
 

@@ -1676,6 +1676,7 @@ type EnlistOperationsResponse struct {
 	Results [][]byte `protobuf:"bytes,2,rep,name=results,proto3" json:"results,omitempty"`
 	// The results were left out: over gRPC because a response has at most 4 MiB, over REST
 	// because one is nested too deeply. The same step over the other protocol returns them.
+	// It is also set if the transaction has committed, because the decision drops them.
 	ResultsOmitted bool `protobuf:"varint,3,opt,name=results_omitted,proto3" json:"results_omitted,omitempty"`
 	// The step only read, to judge by its lock modes: each operation ran now, is not an action and has
 	// a key, and all keys are shared. A client may then roll back to a savepoint from before the step.
@@ -4798,7 +4799,8 @@ type Transaction struct {
 	Keys []*ServiceLock `protobuf:"bytes,21,rep,name=keys,proto3" json:"keys,omitempty"`
 	// It has more keys than are listed.
 	KeysOmitted bool `protobuf:"varint,22,opt,name=keys_omitted,proto3" json:"keys_omitted,omitempty"`
-	// It was read from the history, which keeps no payloads or results.
+	// It was read from the history, which keeps no payloads. It keeps results only with an
+	// idempotency key, and shows them only to the owner.
 	Archived bool `protobuf:"varint,23,opt,name=archived,proto3" json:"archived,omitempty"`
 	// Only in the response to a submission to a cluster with several shards: those of its services that
 	// have more than one lock partition. Clients use it to choose the home shard of later ids.
@@ -4824,6 +4826,9 @@ type Transaction struct {
 	// Between its decision and its end: the services whose keys, as listed in keys, are still locked.
 	// Its keys at other services are free.
 	LockedServices []string `protobuf:"bytes,33,rep,name=locked_services,proto3" json:"locked_services,omitempty"`
+	// The history has only its idempotency key and its outcome. Its branches and their results are
+	// left out.
+	ResultsOmitted bool `protobuf:"varint,34,opt,name=results_omitted,proto3" json:"results_omitted,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -5089,6 +5094,13 @@ func (x *Transaction) GetLockedServices() []string {
 	return nil
 }
 
+func (x *Transaction) GetResultsOmitted() bool {
+	if x != nil {
+		return x.ResultsOmitted
+	}
+	return false
+}
+
 // Why a transaction aborted.
 type Abort struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -5197,8 +5209,8 @@ type Branch struct {
 	State BranchState `protobuf:"varint,3,opt,name=state,proto3,enum=assent.v1.BranchState" json:"state,omitempty"`
 	// Absent if unknown, because votes are not logged.
 	Vote Vote `protobuf:"varint,4,opt,name=vote,proto3,enum=assent.v1.Vote" json:"vote,omitempty"`
-	// JSON values that the participant returned from prepare; best effort after a
-	// restart of the coordinator.
+	// JSON values that the participant returned from prepare. Once the transaction has committed
+	// or issued its mark, empty means that there are none, unless results_omitted is set.
 	Results [][]byte `protobuf:"bytes,5,rep,name=results,proto3" json:"results,omitempty"`
 	// How many operations the branch has.
 	Operations uint32 `protobuf:"varint,6,opt,name=operations,proto3" json:"operations,omitempty"`
@@ -5210,8 +5222,8 @@ type Branch struct {
 	Hazard Outcome `protobuf:"varint,9,opt,name=hazard,proto3,enum=assent.v1.Outcome" json:"hazard,omitempty"`
 	// The operator's note on a resolved hazard.
 	Resolution string `protobuf:"bytes,10,opt,name=resolution,proto3" json:"resolution,omitempty"`
-	// Results or payloads were left out: the caller may not see them, or the response would be
-	// too large, or they are nested too deeply. GetTransaction over REST omits the least.
+	// Results or payloads were left out: they are not stored, or the caller may not see them, or the
+	// response would be too large, or they are nested too deeply. GetTransaction over REST omits the least.
 	ResultsOmitted bool `protobuf:"varint,11,opt,name=results_omitted,proto3" json:"results_omitted,omitempty"`
 	// When the participant is called next, if the branch is in a backoff.
 	RetryAt *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=retry_at,proto3" json:"retry_at,omitempty"`
@@ -5225,8 +5237,7 @@ type Branch struct {
 	Action string `protobuf:"bytes,15,opt,name=action,proto3" json:"action,omitempty"`
 	// For an action: before_commit, after_commit or check.
 	When When `protobuf:"varint,16,opt,name=when,proto3,enum=assent.v1.When" json:"when,omitempty"`
-	// The JSON value that an action returned before the decision; best effort once the
-	// branch has ended.
+	// The JSON value that an action returned before the decision. See also results_omitted.
 	Result []byte `protobuf:"bytes,17,opt,name=result,proto3" json:"result,omitempty"`
 	// Since when every attempt of this after-commit action has failed, as far as the current
 	// leader knows. Absent: it is not failing.
@@ -9658,7 +9669,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\vtransaction\x18\x01 \x01(\v2\x16.assent.v1.TransactionR\vtransaction\x12\x14\n" +
 	"\x05asked\x18\x02 \x01(\rR\x05asked\x12\x1a\n" +
 	"\banswered\x18\x03 \x01(\rR\banswered\x12\x14\n" +
-	"\x05error\x18\x04 \x01(\tR\x05error\"\x94\r\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\"\xbe\r\n" +
 	"\vTransaction\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x121\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x1b.assent.v1.TransactionStateR\x05state\x12&\n" +
@@ -9697,7 +9708,8 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x0fhidden_branches\x18\x1e \x01(\rR\x0fhidden_branches\x12e\n" +
 	"\x15lock_partition_depths\x18\x1f \x03(\v2/.assent.v1.Transaction.LockPartitionDepthsEntryR\x15lock_partition_depths\x12\x18\n" +
 	"\atickets\x18  \x03(\fR\atickets\x12(\n" +
-	"\x0flocked_services\x18! \x03(\tR\x0flocked_services\x1a9\n" +
+	"\x0flocked_services\x18! \x03(\tR\x0flocked_services\x12(\n" +
+	"\x0fresults_omitted\x18\" \x01(\bR\x0fresults_omitted\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aA\n" +

@@ -95,14 +95,14 @@ func TestRetriedStepOfAnEarlyOperationGetsTheSameResponse(t *testing.T) {
 // The result of the prepare must not take the place of a lost early result.
 func TestLargeEarlyResultsStayWithTheirLeader(t *testing.T) {
 	for newLeader, want := range map[bool]int{false: 2, true: 0} {
-		d, id := withEarlyOperation(t, bytes.Repeat([]byte("1"), txn.MaxEarlyResultBytes+1))
+		d, id := withEarlyOperation(t, bytes.Repeat([]byte("1"), DefaultConfig().MaxStoredResultBytes+1))
 		commit := d.requestCommit(id, WaitDecided)
 		if newLeader {
 			d.failOver()
 			commit = d.requestCommit(id, WaitDecided)
 		}
 		d.echo()
-		if v := d.replies[commit].View; v.Txn.Status != txn.Committing || len(v.Branches[0].Results) != want {
+		if v := d.replies[commit].View; v.Txn.Status != txn.Committing || len(v.Branches[0].Results) != want || v.Branches[0].LacksResults != newLeader {
 			t.Errorf("new leader %t: %s with %d results, want %d", newLeader, v.Txn.Status, len(v.Branches[0].Results), want)
 		}
 	}

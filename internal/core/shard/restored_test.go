@@ -53,7 +53,7 @@ func TestRestoredOnePhaseIsDecidedByItsParticipant(t *testing.T) {
 	p := newPlay(t, scenarioDefaults()).do("submit t2 b X a/k; submit t1 a X a/k one-phase").restore(1000, false)
 	p.do("lead; rollback t2; answer t2 0 ok; after 100").shows("call prepare t1/0")
 	p.do("answer t1 0 unreached; rollback t1").shows("call rollback t1/0")
-	p.do("answer t1 0 committed").shows("COMMIT t1")
+	p.do("answer t1 0 committed; answer t1 0 yes").shows("COMMIT t1")
 }
 
 func TestRetriedCommitDoesNotCommitMissingSteps(t *testing.T) {

@@ -21,6 +21,7 @@ type steady struct {
 	calls   []Call
 	hung    []Call // calls to the unresponsive participant
 	replies map[Token]Reply
+	logged  int // bytes of the applied entries
 
 	said     map[MessageKind]int // counts the messages sent to other shards
 	messages []Message           // kept if keep is set
@@ -74,6 +75,7 @@ func (d *steady) step(ev Event) {
 		e := d.entries[0]
 		d.entries = d.entries[1:]
 		d.index++
+		d.logged += len(e)
 		if err := d.s.Apply(d.time(), d.index, d.term, e); err != nil {
 			d.t.Fatal(err)
 		}

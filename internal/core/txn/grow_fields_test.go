@@ -35,7 +35,7 @@ func TestGrowthDecidesOnEveryField(t *testing.T) {
 	for typ, decided := range map[reflect.Type][]string{
 		reflect.TypeFor[State](): slices.Concat(copiedFields, shardZeroFields, dividedFields, derivedFields, localFields, unusedFields),
 		// Only Foreign changes. A Ticket keeps the number of the shard that issued it, which keeps it unique.
-		reflect.TypeFor[Txn](): strings.Fields(`ID Owner IdempotencyKey Labels Keys KeysOmitted keyReleased
+		reflect.TypeFor[Txn](): strings.Fields(`ID Owner IdempotencyKey Labels Keys KeysOmitted KeepsResults Results keyReleased
 			keyFromHeader Digest NeverBegun Status
 			OnePhase TimeoutMs TraceParent Branches tally firstByService byOrderKey
 			Token BeganMs GrantedMs DecidedMs EndedMs endedLogMs beganAheadMs decidedAheadMs

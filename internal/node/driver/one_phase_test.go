@@ -79,8 +79,10 @@ func TestOnePhaseAbortWaitsForAnUnresponsiveParticipant(t *testing.T) {
 			if err != nil || end.State != want {
 				t.Errorf("unexpected outcome: %+v, %v", end, err)
 			}
-			if n := a.count("prepare"); n != prepares {
-				t.Errorf("%d prepares after the rollback request, want 0", n-prepares)
+			// Only a branch that has committed is prepared again, for its results. This one does not repeat its vote.
+			asks := map[bool]int{true: 1}[outcome == "committed"]
+			if n := a.count("prepare") - prepares; n != asks || end.Branches[0].Omitted != (asks == 1) {
+				t.Errorf("%d prepares after the rollback request, want %d; branch = %+v", n, asks, end.Branches[0])
 			}
 		})
 	}

@@ -237,7 +237,7 @@ func TestOtherShardsInheritKeyFiles(t *testing.T) {
 	f.add(0, 501, 2000)
 	for key, held := range map[string]bool{orderKey(1): true, orderKey(500): true, "new": false} {
 		found, err := f.FindKey(t.Context(), 1, "shop", key)
-		if err != nil || (found.Holder != nil) != held || held && !found.Holder.Thin || found.Blocked.Why != "" {
+		if err != nil || (found.Holder != nil) != held || held && !(found.Holder.Thin && found.Holder.Transaction.ResultsOmitted) || found.Blocked.Why != "" {
 			t.Errorf("%s: got %+v, %v; want a thin holder: %t", key, found, err, held)
 		}
 	}

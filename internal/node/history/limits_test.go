@@ -28,6 +28,11 @@ func TestAPageIsLimitedInBytes(t *testing.T) {
 
 // A missing record would be a key gap, which blocks every new idempotency key.
 func TestTheLargestRecordIsArchived(t *testing.T) {
+	t.Run("with the most results that it keeps", func(t *testing.T) { archiveLargestRecord(t, maxRecordBytes/4-8, true) })
+	t.Run("with more results", func(t *testing.T) { archiveLargestRecord(t, maxRecordBytes, false) })
+}
+
+func archiveLargestRecord(t *testing.T, resultBytes int, kept bool) {
 	f := open(t, func(c *Config) { c.MaxBytes = DefaultMaxBytes })
 	name, text := strings.Repeat("n", txn.MaxNameBytes), strings.Repeat("€", txn.MaxMessageBytes)
 	r := sample(0, 1)
@@ -36,7 +41,8 @@ func TestTheLargestRecordIsArchived(t *testing.T) {
 		Service: name, Action: name, State: "committed", Vote: "yes", When: "after_commit", Hazard: "unknown", Operations: txn.MaxOps,
 		Order: text, LastError: text, Resolution: text, Settlement: &wire.Settlement{Outcome: "committed", Reason: text, At: r.Transaction.Ended},
 	}}, txn.MaxBranches)
-	r.Transaction.Branches[0].Order = "short"
+	r.Transaction.Branches[0].Order, r.Transaction.Branches[0].When = "short", "before_commit"
+	r.SetResults([]txn.BranchResults{{Values: [][]byte{make([]byte, resultBytes)}}})
 	f.Add(0, 1, r.ArchivedMs, source{r})
 	f.addKeyed(2, 3)
 	f.restart(func() {})
@@ -45,6 +51,9 @@ func TestTheLargestRecordIsArchived(t *testing.T) {
 	holder := f.findKey("shop", "reindex").Holder
 	if holder == nil || len(holder.Transaction.Branches) != txn.MaxBranches {
 		t.Fatal("the record is missing, or lacks branches")
+	}
+	if b := holder.WithResults().Branches[0]; b.Omitted == kept || kept != (len(b.Result) == resultBytes) {
+		t.Errorf("the result has %d bytes; omitted: %t", len(b.Result), b.Omitted)
 	}
 	first, last := holder.Transaction.Branches[0], holder.Transaction.Branches[txn.MaxBranches-1]
 	start, marked := strings.CutSuffix(last.Order, "…")

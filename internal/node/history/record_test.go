@@ -24,8 +24,8 @@ func TestRecordKeepsEveryField(t *testing.T) {
 
 	tx.WaitsFor, tx.Replayed, tx.Releases, tx.ReleasesOf, tx.StepResults = nil, false, nil, "", nil
 	tx.StepReadOnly, tx.Tickets, tx.LockedServices = false, nil, nil
-	tx.AwaitsLocalCommit, tx.Mark, tx.NeedsOrder = false, "", false // only an undecided transaction has them
-	in.Thin, tx.KnownAsRead = false, false                          // only a key file gives them
+	tx.AwaitsLocalCommit, tx.Mark, tx.NeedsOrder = false, "", false  // only an undecided transaction has them
+	in.Thin, tx.KnownAsRead, tx.ResultsOmitted = false, false, false // only a key file gives them
 	b.Results, b.Result, b.Payloads, b.Omitted, b.Withheld = nil, nil, nil, false, false
 	b.Attempts, b.RetryAt, b.FailingSince, b.Queued = 0, time.Time{}, time.Time{}, false
 	b.Settlement.DryRun, b.Settlement.Force = false, false

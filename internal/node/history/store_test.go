@@ -53,6 +53,7 @@ func sample(shard uint32, number uint64) *Record {
 	if number%5 == 0 {
 		r.Transaction.State, r.Transaction.Abort = "aborted", &wire.Abort{Reason: []reason.Code{reason.VotedNo, reason.Deadlock}[number%2], Message: "no"}
 	}
+	r.flagResults() // like the records of earlier releases, a sample does not say whether it had results
 	return r
 }
 

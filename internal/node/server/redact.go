@@ -37,6 +37,9 @@ func (c *caller) redacted(t wire.Transaction) wire.Transaction {
 		}
 	}
 	if c.seesData(&t) {
+		if t.Archived && c.Name != "" && !c.owns(&t) { // the history keeps results only for the owner's replays
+			t.Branches = each(t.Branches, withoutBranchData)
+		}
 		return t
 	}
 	t = withoutData(t)
@@ -87,15 +90,18 @@ func withoutOtherIDs(t wire.Transaction) wire.Transaction {
 
 // withoutData returns a copy of t without payloads, results and the error texts of participants.
 func withoutData(t wire.Transaction) wire.Transaction {
-	t.Branches, t.StepResults = slices.Clone(t.Branches), nil
+	t.Branches, t.StepResults = each(t.Branches, withoutBranchData), nil
 	for i := range t.Branches {
-		b := &t.Branches[i]
-		b.LastError = wire.Redact(b.LastError)
-		if len(b.Results)+len(b.Result)+len(b.Payloads) > 0 {
-			b.Results, b.Result, b.Payloads, b.Withheld = nil, nil, nil, true
-		}
+		t.Branches[i].LastError = wire.Redact(t.Branches[i].LastError)
 	}
 	return t
+}
+
+func withoutBranchData(b wire.Branch) wire.Branch {
+	if len(b.Results)+len(b.Result)+len(b.Payloads) > 0 {
+		b.Results, b.Result, b.Payloads, b.Withheld = nil, nil, nil, true
+	}
+	return b
 }
 
 // redactedText returns a service's error text as the caller may see it. A caller that may register the

@@ -102,6 +102,8 @@ type Transaction struct {
 
 	LockedServices []string `json:"locked_services,omitempty"`
 
+	ResultsOmitted bool `json:"results_omitted,omitzero"` // and so are the branches
+
 	HiddenBranches int `json:"hidden_branches,omitzero"`
 
 	ReadyAt           Time  `json:"ready_at,omitzero"`
@@ -138,7 +140,7 @@ type Branch struct {
 	Hazard     string           `json:"hazard,omitzero"`
 	Resolution string           `json:"resolution,omitzero"`
 
-	ResultsOmitted bool `json:"results_omitted,omitzero"` // too large, or the caller may not see them
+	ResultsOmitted bool `json:"results_omitted,omitzero"` // not available, too large, or the caller may not see them
 
 	RetryAt    Time             `json:"retry_at,omitzero"`
 	Settlement *Settlement      `json:"settlement,omitzero"`

@@ -167,6 +167,11 @@ func (j *job) told(r *shard.Reply) {
 	if d := decisionOf(t); d != sim.Undecided && d != j.decision {
 		j.w.Fail("client received decision %s for %s, but the log has %s", d, j.w.short(j.id.String()), j.decision)
 	}
+	for i, shown := range r.View.Branches {
+		if t.PromisesResults() && j.parts[i].kind == txn.Undoable && len(shown.Results) != 1 && !(shown.LacksResults && j.forked) {
+			j.w.Fail("the commit of %s lacks the result of action %d", j.w.short(j.id.String()), i+1)
+		}
+	}
 }
 
 // open runs the job as an interactive transaction. Some clients disappear before they finish.

@@ -125,6 +125,9 @@ func (g *Generator) decision() []byte {
 	switch t := g.anyTxn(); {
 	case g.chance(25):
 		return g.abort(t.ID)
+	case g.chance(10):
+		results := txn.ResultsOf([]txn.BranchResults{{Absence: txn.Pending}, {Values: [][]byte{payload}}})
+		return txn.AppendResults(nil, t.ID, pick(g, results, results[:len(results)-1], ""))
 	case t.AwaitsOrder() && g.chance(40):
 		return txn.AppendReady(nil, t.ID, nil)
 	case t.AwaitsOrder() && g.chance(20):

@@ -24,6 +24,9 @@ type part struct {
 	told  map[txnid.ID]bool   // branches whose results the client has received
 	lives int
 
+	results map[txnid.ID][][]byte // of the votes; as durable as their rows
+	asked   map[txnid.ID]bool     // branches whose results the coordinator must request after the commit
+
 	written, read, commuted map[string]fence
 	reservations            map[int64]bool // the values of commuting appends
 }
@@ -74,6 +77,7 @@ type payload struct {
 func newPart(w *World, name string) *part {
 	return &part{
 		w: w, name: name, items: map[string][]item{}, rows: map[txnid.ID]sim.Outcome{}, open: map[txnid.ID]*branch{},
+		results: map[txnid.ID][][]byte{}, asked: map[txnid.ID]bool{},
 		terms: map[txnid.ID]uint64{}, told: map[txnid.ID]bool{}, written: map[string]fence{}, read: map[string]fence{},
 		commuted: map[string]fence{}, reservations: map[int64]bool{},
 	}
@@ -147,6 +151,9 @@ func (p *part) serve(c *shard.Call) *shard.CallDone {
 		p.prepare(c, d)
 	case answer == shard.ReportsCommitted:
 		p.w.Hit(TooLate)
+		p.asked[c.ID] = true
+	case answer == shard.VoteYes, answer == shard.VoteReadOnly:
+		p.repeatResults(c, row, d)
 	case answer == shard.VoteNo:
 		d.Reason = "ended"
 	case c.Phase == shard.PhaseRollback:
@@ -280,6 +287,7 @@ func (p *part) prepare(c *shard.Call, d *shard.CallDone) {
 	for _, op := range c.Operations {
 		d.Results = append(d.Results, p.run(c, b, op))
 	}
+	p.results[c.ID] = d.Results
 	for _, i := range b.items {
 		p.items[i.key] = append(p.items[i.key], item{i.value, c.ID, !c.OnePhase})
 	}

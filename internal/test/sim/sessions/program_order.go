@@ -28,8 +28,7 @@ func (u *user) executesLater(i int) bool {
 	return false
 }
 
-// checkDeferredResults checks the response that reports the commit of an interactive transaction. A leader that has collected
-// a branch's vote must have the early results. The others may be missing, because a repeated vote has none here.
+// checkDeferredResults checks the response that reports the commit of an interactive transaction.
 func (u *user) checkDeferredResults(v *shard.View) {
 	for at := range v.Branches {
 		var want, got []string
@@ -49,8 +48,7 @@ func (u *user) checkDeferredResults(v *shard.View) {
 		for _, result := range v.Branches[at].Results {
 			got = append(got, string(result))
 		}
-		lost := v.Branches[at].Vote == shard.VoteYes && len(got) < early
-		if lost || !slices.Equal(got, want[:min(len(got), len(want))]) {
+		if !u.lacksResults(v, at) && !slices.Equal(got, want) {
 			u.w.Fail("the commit of %s has the results %s at %s, want %s", u.id, got, v.Txn.Branches[at].Service, want)
 		}
 		if early > 0 && len(got) > 0 {

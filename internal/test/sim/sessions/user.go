@@ -298,14 +298,16 @@ func (u *user) submit() {
 					yes()
 				}
 				u.w.locks.Ended(u.id.String(), true)
-				// Results are best effort. Without them the values read are unknown.
 				taken := map[int]int{}
 				for i := range u.mops {
 					br := at[u.service(i)]
 					results := r.View.Branches[br].Results
-					if len(results) <= taken[br] {
+					if u.lacksResults(r.View, br) { // the values that it has read are unknown
 						u.end(check.Unknown)
 						return
+					}
+					if len(results) <= taken[br] {
+						u.w.Fail("the commit of %s has only the results %s at %s", u.id, results, u.service(i))
 					}
 					u.results[i] = results[taken[br]]
 					taken[br]++
