@@ -39,7 +39,7 @@ type xaBranch struct {
 	row      outcomeKey
 	joins    bool // see OwnDatabase.MultiStatements
 	level    sql.IsolationLevel
-	marks    xaMarks
+	markers  xaMarkers
 	prepared bool
 
 	mayHideErrors  bool  // the account can see a routine whose handler could hide that XA has rejected a statement
@@ -92,7 +92,7 @@ func (b *xaBranch) enter(ctx context.Context, d OwnDatabase, ticket string) (_ *
 func (b *xaBranch) hasSnapshot() bool { return b.level == sql.LevelRepeatableRead }
 
 func (b *xaBranch) prepare(ctx context.Context, needed []int) error {
-	err := b.checkMarks(ctx, needed)
+	err := b.checkMarkers(ctx, needed)
 	if err == nil {
 		err = b.checkRejected(ctx)
 	}

@@ -10,13 +10,13 @@ import (
 )
 
 // A step reaches the coordinator at once, so a rollback to a savepoint cannot take it back, and the client does not see that
-// rollback. Each step therefore leaves a mark inside its own branch, which the rollback removes. A branch is prepared only if
-// every step that has written still has its mark. See docs/internals/savepoints.md.
+// rollback. Each step therefore leaves a marker inside its own branch, which the rollback removes. A branch is prepared only if
+// every step that has written still has its marker. See docs/internals/savepoints.md.
 //
-//   - A mark belongs where its step begins, because a rollback need not wait for the step's response. Only the response
-//     shows whether the step has written, so some marks turn out not to matter.
-//   - A mark never goes through the function's *sql.Tx. Another goroutine may have rows open, which a statement would damage.
-//     With Connector, the connection writes the mark before its next statement. On a plain pool of pgx, the step waits until
+//   - A marker belongs where its step begins, because a rollback need not wait for the step's response. Only the response
+//     shows whether the step has written, so some markers turn out not to matter.
+//   - A marker never goes through the function's *sql.Tx. Another goroutine may have rows open, which a statement would damage.
+//     With Connector, the connection writes the marker before its next statement. On a plain pool of pgx, the step waits until
 //     the connection is free. No other driver can tell when that is, so its plain pools refuse the step.
 
 const (
@@ -63,25 +63,25 @@ func kindOf(ops []StepOperation) stepKind {
 type branchSteps struct {
 	tx     *Tx
 	branch localBranch
-	ctx    context.Context //nolint:containedctx // the branch's: if a step's context ended a mark, the driver would close the connection
+	ctx    context.Context //nolint:containedctx // the branch's: if a step's context ended a marker, the driver would close the connection
 
 	outer   *branchSteps // of the branch in whose function this branch began, or nil; it may belong to another transaction
 	earlier *branchSteps // of the transaction's previous branch, or nil
 
 	wrapped bool // the pool uses Connector; set before the function runs
 
-	mu      sync.Mutex // held while a mark is written
+	mu      sync.Mutex // held while a marker is written
 	open    bool       // the function runs
-	pending []*stepMark
-	marked  []*stepMark
-	marks   int   // how many were written, or attempted
-	failure error // of a mark that matters
+	pending []*stepMarker
+	marked  []*stepMarker
+	markers int   // how many were written, or attempted
+	failure error // of a marker that matters
 }
 
-// stepMark is one step in one branch. The mutex of steps guards the other fields.
-type stepMark struct {
+// stepMarker is one step in one branch. The mutex of steps guards the other fields.
+type stepMarker struct {
 	steps   *branchSteps
-	number  int   // 0 until the mark is written
+	number  int   // 0 until the marker is written
 	failure error // why it could not be written
 	wrote   bool  // the coordinator has accepted the step, which is no read
 	ended   bool  // the step has returned
@@ -89,7 +89,7 @@ type stepMark struct {
 
 type branchStepsKey struct{}
 
-// call calls the branch's function. It returns the numbers of the marks that must have survived, in ascending order.
+// call calls the branch's function. It returns the numbers of the markers that must have survived, in ascending order.
 func (s *branchSteps) call(f func(context.Context) error) (needed []int, err error) {
 	s.outer, _ = s.ctx.Value(branchStepsKey{}).(*branchSteps)
 	s.open = true
@@ -111,18 +111,18 @@ func (s *branchSteps) call(f func(context.Context) error) (needed []int, err err
 }
 
 // begin notes a step that is about to be sent. It returns nil if the branch's function has returned.
-func (s *branchSteps) begin() *stepMark {
+func (s *branchSteps) begin() *stepMarker {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.open {
 		return nil
 	}
-	m := &stepMark{steps: s}
+	m := &stepMarker{steps: s}
 	s.pending = append(s.pending, m)
 	return m
 }
 
-// markPending writes the mark of the pending steps on a connection of Connector. It fails only if ctx has ended. Any other
+// markPending writes the marker of the pending steps on a connection of Connector. It fails only if ctx has ended. Any other
 // failure must not stop the application's statement, which may be the rollback that repairs the branch.
 func (s *branchSteps) markPending(ctx context.Context, conn contextConn) error {
 	s.mu.Lock()
@@ -133,18 +133,18 @@ func (s *branchSteps) markPending(ctx context.Context, conn contextConn) error {
 	if err := ctx.Err(); err != nil { // the steps stay pending
 		return err
 	}
-	certain := !slices.ContainsFunc(s.pending, func(m *stepMark) bool { return !m.wrote })
-	s.noteMark(s.branch.mark(ctx, conn, s.marks+1, certain))
+	certain := !slices.ContainsFunc(s.pending, func(m *stepMarker) bool { return !m.wrote })
+	s.noteMarker(s.branch.mark(ctx, conn, s.markers+1, certain))
 	return nil
 }
 
-// noteMark records the result of writing the next mark. All pending steps share it, because a rollback passes either all of
+// noteMarker records the result of writing the next marker. All pending steps share it, because a rollback passes either all of
 // them or none. The caller holds mu.
-func (s *branchSteps) noteMark(failure error) {
-	s.marks++
+func (s *branchSteps) noteMarker(failure error) {
+	s.markers++
 	for _, m := range s.pending {
 		if m.failure = failure; failure == nil {
-			m.number = s.marks
+			m.number = s.markers
 			s.marked = append(s.marked, m)
 		} else if m.wrote {
 			_ = s.fail(failure) // the step has returned, so Own reports it
@@ -162,12 +162,12 @@ func (s *branchSteps) fail(err error) error {
 	return s.failure
 }
 
-// require fails the transaction if the step cannot get its mark. On a plain pool, it waits for that mark.
-func (m *stepMark) require(ctx context.Context) error {
+// require fails the transaction if the step cannot get its marker. On a plain pool, it waits for that mark.
+func (m *stepMarker) require(ctx context.Context) error {
 	s := m.steps
 	var err error
 	if !s.wrapped {
-		err = s.awaitMark(ctx, m)
+		err = s.awaitMarker(ctx, m)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -178,32 +178,32 @@ func (m *stepMark) require(ctx context.Context) error {
 }
 
 // end notes that the step has returned.
-func (m *stepMark) end(wrote bool) {
+func (m *stepMarker) end(wrote bool) {
 	s := m.steps
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	m.wrote, m.ended = wrote, true
 	if !wrote {
-		s.pending = slices.DeleteFunc(s.pending, func(other *stepMark) bool { return other == m })
+		s.pending = slices.DeleteFunc(s.pending, func(other *stepMarker) bool { return other == m })
 	}
 }
 
-// stepMarks has a step's mark in each branch whose rollback could pass the step.
-type stepMarks []*stepMark
+// stepMarkers has a step's marker in each branch whose rollback could pass the step.
+type stepMarkers []*stepMarker
 
 // beginStep precedes a step's request. Unless it fails, the caller must call end on the result.
 //
 // The step belongs to the open branches that ctx names. If it names none, any branch's function may have taken the step with
 // an outer context, so the step belongs to all. The step of a new branch is the exception: branches that run side by side
 // must not fail each other.
-func (tx *Tx) beginStep(ctx context.Context, kind stepKind) (stepMarks, error) {
+func (tx *Tx) beginStep(ctx context.Context, kind stepKind) (stepMarkers, error) {
 	if err := tx.err(); err != nil {
 		return nil, err
 	}
-	var marks stepMarks
+	var markers stepMarkers
 	add := func(s *branchSteps) {
 		if m := s.begin(); m != nil {
-			marks = append(marks, m)
+			markers = append(markers, m)
 		}
 	}
 	for s, _ := ctx.Value(branchStepsKey{}).(*branchSteps); s != nil; s = s.outer {
@@ -211,7 +211,7 @@ func (tx *Tx) beginStep(ctx context.Context, kind stepKind) (stepMarks, error) {
 			add(s)
 		}
 	}
-	if len(marks) == 0 && kind != branchStep {
+	if len(markers) == 0 && kind != branchStep {
 		tx.mu.Lock()
 		last := tx.lastBranch
 		tx.mu.Unlock()
@@ -219,20 +219,20 @@ func (tx *Tx) beginStep(ctx context.Context, kind stepKind) (stepMarks, error) {
 			add(s)
 		}
 	}
-	for _, m := range marks {
-		if kind == maybeRead { // a read needs no mark, so it must neither wait for rows nor be refused
-			m.steps.tryMark(m)
+	for _, m := range markers {
+		if kind == maybeRead { // a read needs no marker, so it must neither wait for rows nor be refused
+			m.steps.tryMarker(m)
 		} else if err := m.require(ctx); err != nil {
-			_ = marks.end(ctx, false) // it fails only after a write
+			_ = markers.end(ctx, false) // it fails only after a write
 			return nil, err
 		}
 	}
-	return marks, nil
+	return markers, nil
 }
 
 // end follows the step's response. If it fails, the transaction cannot commit.
-func (marks stepMarks) end(ctx context.Context, wrote bool) (err error) {
-	for _, m := range marks {
+func (markers stepMarkers) end(ctx context.Context, wrote bool) (err error) {
+	for _, m := range markers {
 		if m.end(wrote); wrote && err == nil {
 			err = m.require(ctx)
 		}
@@ -242,9 +242,9 @@ func (marks stepMarks) end(ctx context.Context, wrote bool) (err error) {
 
 // markNamedBranch marks the start of a named branch, which is a step without a request.
 func (tx *Tx) markNamedBranch(ctx context.Context) error {
-	marks, err := tx.beginStep(ctx, branchStep)
+	markers, err := tx.beginStep(ctx, branchStep)
 	if err != nil {
 		return err
 	}
-	return marks.end(ctx, true)
+	return markers.end(ctx, true)
 }

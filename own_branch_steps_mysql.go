@@ -11,19 +11,19 @@ import (
 	"strings"
 )
 
-// On MySQL, each mark raises a count in the branch's outcome row. createCountStep is a copy from sdk/sql/mysql.sql.
+// On MySQL, each marker raises a count in the branch's outcome row. createCountStep is a copy from sdk/sql/mysql.sql.
 const createCountStep = `CREATE PROCEDURE IF NOT EXISTS assent_v1_count_step(id VARBINARY(36), branch_number BIGINT)
 SQL SECURITY DEFINER
 UPDATE assent_outcome SET reason = COALESCE(reason, 0) + 1
 WHERE txn = id AND branch = branch_number AND session = 'own' AND connection_id = CONNECTION_ID()`
 
-// xaMarks maps that count to marks. A rollback removes only the latest marks, so a count of 2 means that surviving[:2] is left.
-type xaMarks struct {
-	surviving []int // the numbers of the marks, as of the latest one
-	// doubtful is true once a mark may turn out not to matter. From then on, each mark reads the count. Until then,
-	// it makes no difference which of the marks a rollback has removed.
+// xaMarkers maps that count to markers. A rollback removes only the latest markers, so a count of 2 means that surviving[:2] is left.
+type xaMarkers struct {
+	surviving []int // the numbers of the markers, as of the latest one
+	// doubtful is true once a marker may turn out not to matter. From then on, each marker reads the count. Until then,
+	// it makes no difference which of the markers a rollback has removed.
 	doubtful bool
-	lost     error // why the count no longer maps to marks, or nil
+	lost     error // why the count no longer maps to markers, or nil
 }
 
 func (b *xaBranch) countQuery() string {
@@ -39,7 +39,7 @@ func (b *xaBranch) mark(ctx context.Context, conn contextConn, number int, certa
 	if err != nil {
 		return fmt.Errorf("%w: %w", errStepNotCounted, err)
 	}
-	m := &b.marks
+	m := &b.markers
 	if m.doubtful = m.doubtful || !certain; m.doubtful && len(m.surviving) > 0 {
 		text, err := queryValue(ctx, conn, b.countQuery())
 		count, invalid := strconv.Atoi(text)
@@ -57,19 +57,19 @@ func (*xaBranch) markIfFree(context.Context, int) (busy bool, err error) {
 	return false, errNeedsConnector
 }
 
-// checkMarks returns ErrStepRolledBack unless all these marks have survived.
-func (b *xaBranch) checkMarks(ctx context.Context, needed []int) error {
+// checkMarkers returns ErrStepRolledBack unless all these markers have survived.
+func (b *xaBranch) checkMarkers(ctx context.Context, needed []int) error {
 	if len(needed) == 0 {
 		return nil
 	}
-	if b.marks.lost != nil {
-		return b.marks.lost
+	if b.markers.lost != nil {
+		return b.markers.lost
 	}
 	var count int
 	if err := b.local.QueryRowContext(ctx, b.countQuery()).Scan(&count); err != nil {
 		return err
 	}
-	surviving := b.marks.surviving[:min(count, len(b.marks.surviving))]
+	surviving := b.markers.surviving[:min(count, len(b.markers.surviving))]
 	for _, number := range needed {
 		if _, found := slices.BinarySearch(surviving, number); !found {
 			return ErrStepRolledBack

@@ -12,26 +12,26 @@ import (
 	"time"
 )
 
-// On PostgreSQL, each mark is a transaction-local setting.
-const markSetting = "assent.step_"
+// On PostgreSQL, each marker is a transaction-local setting.
+const markerSetting = "assent.step_"
 
-func setMark(number int) string { return fmt.Sprintf("SET LOCAL %s%d = on", markSetting, number) }
+func setMarker(number int) string { return fmt.Sprintf("SET LOCAL %s%d = on", markerSetting, number) }
 
 func (*postgresBranch) mark(ctx context.Context, conn contextConn, number int, _ bool) error {
-	if _, err := conn.ExecContext(ctx, setMark(number), nil); err != nil {
+	if _, err := conn.ExecContext(ctx, setMarker(number), nil); err != nil {
 		return fmt.Errorf("%w: %w", errStepNotCounted, err)
 	}
 	return nil
 }
 
-// checkMarks returns statements that fail with AS007 unless all these marks have survived.
-func checkMarks(needed []int) string {
+// checkMarkers returns statements that fail with AS007 unless all these markers have survived.
+func checkMarkers(needed []int) string {
 	numbers := make([]string, len(needed))
 	for i, number := range needed {
 		numbers[i] = strconv.Itoa(number)
 	}
 	return fmt.Sprintf(`SELECT set_config('assent.steps', count(*)::text, true) FROM unnest(ARRAY[%s]) n `+
-		`WHERE current_setting('%s' || n, true) = 'on'; CALL assent_v1.check_steps(%d)`, strings.Join(numbers, ","), markSetting, len(needed))
+		`WHERE current_setting('%s' || n, true) = 'on'; CALL assent_v1.check_steps(%d)`, strings.Join(numbers, ","), markerSetting, len(needed))
 }
 
 // The rest of this file marks steps on a pool without Connector.
@@ -45,10 +45,10 @@ const (
 	busyLooks = 4
 )
 
-// awaitMark returns once m is no longer pending.
-func (s *branchSteps) awaitMark(ctx context.Context, m *stepMark) error {
+// awaitMarker returns once m is no longer pending.
+func (s *branchSteps) awaitMarker(ctx context.Context, m *stepMarker) error {
 	var waited time.Duration // without the time for which statements run, because those end by themselves
-	for pause := minBusyPause; s.tryMark(m); pause = min(2*pause, maxBusyPause) {
+	for pause := minBusyPause; s.tryMarker(m); pause = min(2*pause, maxBusyPause) {
 		start := time.Now()
 		if !sleep(ctx, pause) {
 			return fmt.Errorf("%w: %w", errRowsStayOpen, ended(ctx))
@@ -60,8 +60,8 @@ func (s *branchSteps) awaitMark(ctx context.Context, m *stepMark) error {
 	return nil
 }
 
-// tryMark writes m's mark on a plain pool, unless the connection is busy.
-func (s *branchSteps) tryMark(m *stepMark) (busy bool) {
+// tryMarker writes m's marker on a plain pool, unless the connection is busy.
+func (s *branchSteps) tryMarker(m *stepMarker) (busy bool) {
 	if s.wrapped {
 		return false
 	}
@@ -71,8 +71,8 @@ func (s *branchSteps) tryMark(m *stepMark) (busy bool) {
 		return false
 	}
 	for range busyLooks {
-		if busy, err := s.branch.markIfFree(s.ctx, s.marks+1); !busy {
-			s.noteMark(err)
+		if busy, err := s.branch.markIfFree(s.ctx, s.markers+1); !busy {
+			s.noteMarker(err)
 			return false
 		}
 	}
@@ -91,7 +91,7 @@ func (b *postgresBranch) markIfFree(ctx context.Context, number int) (busy bool,
 		}
 		if busy = pg.IsBusy(); busy {
 			failure = nil
-		} else if reader, ok := callMethod(reflect.ValueOf(pg).MethodByName("Exec"), ctx, setMark(number)).(io.Closer); ok {
+		} else if reader, ok := callMethod(reflect.ValueOf(pg).MethodByName("Exec"), ctx, setMarker(number)).(io.Closer); ok {
 			// Close reads no result. That would overwrite the columns of an empty result that the application still has open.
 			failure = reader.Close()
 		}
