@@ -1,0 +1,107 @@
+package agent
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/assent-tx/assent/internal/protocol/joint"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
+)
+
+// preparedJoint is a JointDatabase in memory.
+type preparedJoint struct {
+	Binder
+	mu       sync.Mutex
+	branches map[joint.Name]error // with the error that FinishJoint returns
+}
+
+func (*preparedJoint) Cluster(context.Context) (string, error) { return cluster, nil }
+
+func (p *preparedJoint) JointBranches(context.Context) (list []joint.Branch, _ error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for name := range maps.Keys(p.branches) {
+		list = append(list, joint.Branch{Name: name})
+	}
+	return list, nil
+}
+
+func (p *preparedJoint) FinishJoint(_ context.Context, name joint.Name, _ bool) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if err := p.branches[name]; err != nil {
+		return err
+	}
+	delete(p.branches, name)
+	return nil
+}
+
+func TestSilentDeciderGetsFewChecksAndDelaysNoOther(t *testing.T) {
+	const each = 200
+	db := &preparedJoint{branches: map[joint.Name]error{}}
+	name := func(decider string, n int) joint.Name {
+		return joint.Name{Decider: joint.Database{Cluster: cluster, Service: decider, Identity: "1"}, ID: fmt.Sprint(n)}
+	}
+	for n := range each {
+		db.branches[name("silent", n)], db.branches[name("healthy", n)] = nil, nil
+	}
+	db.branches[name("healthy", each)] = errors.New("permission denied")
+
+	var silentChecks, healthyChecks atomic.Int32
+	silence, endSilence := context.WithCancel(t.Context())
+	defer endSilence()
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var body map[string]string
+		if !strings.HasSuffix(r.URL.Path, "/check") || json.NewDecoder(r.Body).Decode(&body) != nil {
+			fmt.Fprintf(w, `{"cluster":%q}`, cluster)
+		} else if body["decided_by"] == "silent" {
+			silentChecks.Add(1)
+			<-silence.Done()
+			fmt.Fprint(w, `{"ruling":"wait","cause":"silent"}`)
+		} else {
+			healthyChecks.Add(1)
+			fmt.Fprint(w, `{"ruling":"commit","cause":"marked"}`)
+		}
+	}))
+	t.Cleanup(node.Close)
+	a := &Agent{log: slog.New(slog.DiscardHandler)}
+	a.coord = testkit.Value(newCoordinator(&Settings{Coordinator: node.URL}, a.log))(t)
+	defer a.coord.close()
+	r := &jointRecovery{Agent: a, db: db, finishers: make(chan struct{}, jointFinishers)}
+	var rounds sync.WaitGroup
+
+	testkit.NoError(t, r.startRounds(t.Context(), &rounds))
+	if rounds.Wait(); healthyChecks.Load() > 0 {
+		t.Fatal("a check ran after one listing, so an application that is alive could lose its commit")
+	}
+	testkit.NoError(t, r.startRounds(t.Context(), &rounds))
+	testkit.Await(t, "the healthy decider's branches have ended, except one", func() bool {
+		return len(testkit.Must(db.JointBranches(t.Context()))) == each+1 && len(a.StuckJoint()) == 1
+	})
+	if got := healthyChecks.Load(); got != each+1 {
+		t.Errorf("%d checks for %d branches", got, each+1)
+	}
+	testkit.NoError(t, r.startRounds(t.Context(), &rounds)) // while the silent decider's round is running
+	endSilence()
+	rounds.Wait()
+	if got := silentChecks.Load(); got > checksPerDecider {
+		t.Errorf("the silent decider got %d checks", got)
+	}
+	causes := map[joint.Cause]int{}
+	for _, stuck := range a.StuckJoint() {
+		causes[stuck.Cause]++
+	}
+	if want := (map[joint.Cause]int{joint.Silent: each, joint.Unfinished: 1}); !maps.Equal(causes, want) {
+		t.Errorf("causes = %v, want %v", causes, want)
+	}
+}
