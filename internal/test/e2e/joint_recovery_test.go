@@ -77,7 +77,7 @@ func TestRestoredClusterRecoversJointCommits(t *testing.T) {
 		p.server.DSN("orders"), p.server.DSN("ledger")))
 	node := serve(ctx, t, binary, filepath.Join(dir, "first"), "--shards", "3", "--config", config)
 	p.join(t, jointtest.NewPod(t, node.URL))
-	command(ctx, t, binary, "", "backup", "--out", backup, "--endpoints", node.URL)
+	command(ctx, t, binary, "", "backup", "--out", backup, "--url", node.URL)
 	node.Kill()
 
 	undecided := p.abandon(ctx, t, p.orders, p.ledger)
@@ -88,6 +88,6 @@ func TestRestoredClusterRecoversJointCommits(t *testing.T) {
 	if check.Cause != joint.Silent || check.Explanation != "orders cannot be checked (the cluster is paused)" {
 		t.Errorf("the check of a paused cluster: %+v", check)
 	}
-	endPause(ctx, t, "--endpoints", node.URL)
+	endPause(ctx, t, "--url", node.URL)
 	p.awaitRecovery(ctx, t)
 }

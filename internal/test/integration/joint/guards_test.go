@@ -45,17 +45,12 @@ func (s *system) branchGuard(t *testing.T, decider, b *database) {
 	}{
 		{"a swallowed error", []string{"SELECT 1/0"}, "25P02", ""},
 		{"a rollback", []string{"ROLLBACK", "BEGIN"}, "AS011", "written nothing"},
-		{"a read-only transaction", []string{"SET TRANSACTION READ ONLY"}, "25006", "primary"},
 		{"another search path", []string{"SET LOCAL search_path = ''"}, "AS010", "search path"},
 		{"another database", []string{"UPDATE assent_watermark SET forgotten = 'e' WHERE shards = -3"}, "AS010", "not the database"},
 		{"another cluster", []string{"UPDATE assent_cluster SET cluster = '" + otherID + "'"}, "AS010", otherID},
-		{"no agent", []string{"DELETE FROM assent_watermark WHERE shards = -6"}, "AS005", "has not run here"},
 		{"an agent with another role", []string{fmt.Sprintf(agentRole, "tenant")}, "AS005", "use one role for both"},
-		{"no marks", []string{"ALTER SCHEMA assent_local RENAME TO hidden"}, "AS013", "MARKS_MISSING"},
-		{"marks without a key", []string{"ALTER TABLE assent_local.decision DROP CONSTRAINT decision_pkey"}, "AS005", "TABLES_INCOMPLETE"},
 		{"a superuser as agent", []string{"SET LOCAL ROLE tenant"}, "", ""},
 		{"an agent with the same role", []string{fmt.Sprintf(agentRole, "tenant"), "SET LOCAL ROLE tenant"}, "", ""},
-		{"marks that are replicated in full", []string{"ALTER TABLE assent_local.decision REPLICA IDENTITY FULL"}, "", ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			e := begin(t, readCommitted, decider, b)
@@ -85,6 +80,21 @@ func (s *system) branchGuard(t *testing.T, decider, b *database) {
 		wantState(t, e.Prepare(t.Context(), b.Database), "AS005", "fsync")
 		wantState(t, e.Decide(t.Context()), "AS005", "fsync")
 	})
+}
+
+func (s *system) marksGuard(t *testing.T, decider *database) {
+	for work, state := range map[string]string{
+		"ALTER SCHEMA assent_local RENAME TO hidden":                      "AS013",
+		"ALTER TABLE assent_local.decision DROP CONSTRAINT decision_pkey": "AS005", // a mark could then join a no
+		"ALTER TABLE assent_local.decision REPLICA IDENTITY FULL":         "",
+	} {
+		e := begin(t, readCommitted, decider)
+		testkit.NoError(t, e.Exec(t.Context(), e.Decider, work))
+		if err := e.Exec(t.Context(), e.Decider, e.DecideStatement()); sqlState(err) != state || (err == nil) != (state == "") {
+			t.Errorf("after %s: %v, want SQLSTATE %q", work, err, state)
+		}
+		testkit.NoError(t, e.Exec(t.Context(), e.Decider, "ROLLBACK"))
+	}
 }
 
 func (s *system) deferredConstraints(t *testing.T, decider, b *database) {
@@ -153,6 +163,8 @@ func (s *system) wrongSetups(t *testing.T, other *database) {
 	if err != nil || check.Cause != joint.Unmarked || check.Ruling != localcommit.MustRollBack {
 		t.Errorf("the probe of a copy: %+v, %v", check, err)
 	}
+	_, _, err = s.pod.Probe(t.Context(), "original", original.open(t, s.pg.DSN("original")+"&default_transaction_read_only=on"))
+	wantState(t, err, "25006", "primary")
 	_, _, err = s.pod.Probe(t.Context(), "original", other.DB)
 	wantState(t, err, "AS005", "its agent has not run here")
 	_, _, err = jointtest.Pod{URL: s.URL, Cluster: otherID}.Probe(t.Context(), "original", original.DB)

@@ -66,6 +66,7 @@ func TestJointCommitsOnPostgreSQLAndMySQL(t *testing.T) {
 	t.Run("branches that cannot end are reported, and delay no other", func(t *testing.T) { s.stuckBranches(t, a, b, c) })
 	t.Run("many branches end", func(t *testing.T) { s.manyBranches(t, a, b) })
 	t.Run("a branch's guard", func(t *testing.T) { s.branchGuard(t, a, b) })
+	t.Run("the guard of the marks' table", func(t *testing.T) { s.marksGuard(t, a) })
 	t.Run("deferred constraints precede the mark", func(t *testing.T) { s.deferredConstraints(t, a, b) })
 	t.Run("the MySQL guard", func(t *testing.T) { s.mySQLGuard(t, my) })
 	t.Run("a probe finds a wrong setup", func(t *testing.T) { s.wrongSetups(t, a) })
