@@ -59,8 +59,16 @@ func TestParseScopeRejectsOtherMarks(t *testing.T) {
 func TestParseNameRejectsInvalidParts(t *testing.T) {
 	valid := Name{Decider: orders, ID: id, Branch: ledger.Digest()}.String()
 	for _, change := range [][2]string{
-		{Prefix, "assent:"}, {cluster, cluster[1:]}, {id, id[1:]}, {"-7000-", "-4000-"}, {ledger.Digest(), "1"},
-		{"orders-db", ""}, {"orders-db", "orders'db"}, {"orders-db", "orders:db"}, {orders.Identity, ""}, {orders.Identity, "a'a"},
+		{Prefix, "assent:"},
+		{cluster, cluster[1:]},
+		{id, id[1:]},
+		{"-7000-", "-4000-"},
+		{ledger.Digest(), "1"},
+		{"orders-db", ""},
+		{"orders-db", "orders'db"},
+		{"orders-db", "orders:db"},
+		{orders.Identity, ""},
+		{orders.Identity, "a'a"},
 	} {
 		if gid := strings.Replace(valid, change[0], change[1], 1); gid == valid {
 			t.Errorf("%q changes nothing", change)

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -166,7 +167,7 @@ func (s *system) watermark(t *testing.T, decider, b *database) {
 	defer decider.exec(t, fmt.Sprintf(`DELETE FROM assent_watermark WHERE shards = %d`, anyShardCount))
 	_, ordinary := testkit.Send(t.Context(), t, http.MethodPost, s.URL+"/v1/transactions/"+undecided.ID+"/check",
 		`{"decided_by":"`+decider.Service+`"}`)
-	if !bytes.Contains([]byte(ordinary), []byte("may have cleaned one up")) {
+	if !strings.Contains(ordinary, "may have cleaned one up") {
 		t.Fatalf("the watermark does not cover the id: %s", ordinary)
 	}
 	testkit.NoError(t, slow.Decide(t.Context()))
