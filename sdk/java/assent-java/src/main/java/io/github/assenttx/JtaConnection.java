@@ -105,6 +105,7 @@ final class JtaConnection {
     if (!executes || owner == null) {
       return invoke(statement, method, arguments);
     }
+    checkStillOpen(owner, false, false); // the driver's own connection may have ended it since the previous statement
     owner.branch.executing(statement);
     Object result;
     try {
@@ -144,8 +145,8 @@ final class JtaConnection {
 
   private static void checkStillOpen(Owner owner, boolean changedRows, boolean failed) throws SQLException {
     if (!owner.branch.executed(changedRows, failed)) {
-      throw refuse(owner.transaction, "TRANSACTION_CONTROL: a statement has ended the transaction at " + owner.branch.database.service
-          + ", so the earlier work there may have committed on its own: remove COMMIT and ROLLBACK from the SQL");
+      throw refuse(owner.transaction, "TRANSACTION_CONTROL: the application has ended the transaction at " + owner.branch.database.service
+          + ", so the earlier work there may have committed on its own: remove its COMMIT or ROLLBACK");
     }
   }
 

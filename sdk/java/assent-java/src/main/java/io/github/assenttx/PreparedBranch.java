@@ -38,6 +38,7 @@ final class PreparedBranch {
   /** Ends the branch on its own connection, and releases that. */
   void finish(boolean commit) {
     try {
+      branch.connection.rollback(); // if the PREPARE has never reached the server, enabling autocommit would commit the work
       fate = Sql.inAutoCommit(branch.connection, () -> finish(branch.connection, commit));
     } catch (SQLException | RuntimeException e) {
       Assent.LOG.log(Level.DEBUG, () -> "cannot end " + name + " on its own connection: " + e);

@@ -43,7 +43,7 @@ class AssentJtaAutoConfiguration {
       "org.springframework.boot.transaction.autoconfigure.TransactionManagerCustomizers");
 
   @Bean
-  static NamedDatabases assentDatabases(Environment environment, BeanFactory beans) {
+  static NamedDatabases assentDatabases(Environment environment, ConfigurableListableBeanFactory beans) {
     return new NamedDatabases(environment, beans);
   }
 

@@ -13,7 +13,7 @@ import org.jspecify.annotations.Nullable;
 import org.springframework.aop.framework.ProxyFactory;
 import org.springframework.aop.scope.ScopedProxyUtils;
 import org.springframework.aop.support.AopUtils;
-import org.springframework.beans.factory.BeanFactory;
+import org.springframework.beans.factory.ListableBeanFactory;
 import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.boot.context.properties.bind.Bindable;
 import org.springframework.boot.context.properties.bind.Binder;
@@ -32,7 +32,7 @@ final class NamedDatabases implements BeanPostProcessor, PriorityOrdered {
   /** Declares that a DataSource is outside transactions, or only delegates to named ones. */
   private static final String EXCLUDED = "-";
 
-  private final BeanFactory beans;
+  private final ListableBeanFactory beans;
   /** By {@link #relax}ed bean name, in the order of the configuration. */
   private final Map<String, Pool> pools = new LinkedHashMap<>();
 
@@ -53,13 +53,13 @@ final class NamedDatabases implements BeanPostProcessor, PriorityOrdered {
     @Override
     public @Nullable DataSource getTargetDataSource() {
       if (target == null) {
-        beans.getBeanProvider(DataSource.class).stream().forEach(created -> {});
+        beans.getBeansOfType(DataSource.class); // which creates the lazy ones
       }
       return target;
     }
   }
 
-  NamedDatabases(Environment environment, BeanFactory beans) {
+  NamedDatabases(Environment environment, ListableBeanFactory beans) {
     this.beans = beans;
     for (String other : List.of("assent.own", "assent.decided-by", "assent.participant.name")) {
       JtaCheck.require(!StringUtils.hasText(environment.getProperty(other)), "assent.databases cannot be combined with " + other

@@ -479,6 +479,7 @@ class JtaSpringTest {
   @Test
   void excludedDatabaseMayHaveItsOwnManager() throws Exception {
     try (AnnotationConfigApplicationContext small = small(Map.of("assent.databases.reports", "-"))) {
+      small.getBeanDefinition("ledgerDs").setLazyInit(true);
       small.registerBean("reports", HikariDataSource.class, () -> orders.pool(1));
       small.registerBean(JdbcTransactionManager.class, () -> new JdbcTransactionManager(small.getBean("reports", DataSource.class)));
       small.refresh();

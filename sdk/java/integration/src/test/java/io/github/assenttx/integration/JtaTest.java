@@ -195,6 +195,24 @@ class JtaTest {
   }
 
   @Test
+  void guideWithoutSpring() throws Exception {
+    DataSource ordersPool = pools.get(ORDERS);
+    DataSource ledgerPool = pools.get(LEDGER);
+    JtaManager jta = JtaManager.builder(() -> assent).database("orders", ordersPool).database("ledger", ledgerPool).build();
+    jta.probe();
+    DataSource orders = jta.dataSource("orders");
+    DataSource ledger = jta.dataSource("ledger");
+    try (jta) {
+      jta.begin();
+      for (DataSource source : List.of(orders, ledger)) {
+        Postgres.update(source.getConnection(), "INSERT INTO item VALUES (?)", id);
+      }
+      jta.commit();
+    }
+    assertEquals(List.of(ORDERS, LEDGER), stored());
+  }
+
+  @Test
   void firstWriterDecides() throws Exception {
     commit(() -> {
       sql(ORDERS, "SELECT 1");
@@ -274,6 +292,15 @@ class JtaTest {
         failure(SQLException.class, "TRANSACTION_CONTROL", () -> action.run(jta.dataSource(LEDGER).getConnection()));
       });
     }
+  }
+
+  @Test
+  void rollbackBehindTheHandleIsNoticed() throws Exception {
+    rollsBack("TRANSACTION_CONTROL", () -> {
+      insert(ORDERS, LEDGER);
+      jta.dataSource(LEDGER).getConnection().getMetaData().getConnection().rollback();
+      assertThrows(SQLException.class, () -> sql(LEDGER, "UPDATE total SET n = n"));
+    });
   }
 
   @Test
@@ -407,6 +434,18 @@ class JtaTest {
       pools.get(LEDGER).warnAt = null;
     }
     assertFalse(pools.get(ORDERS).hasRun(DECIDE));
+  }
+
+  /** A pool's filter can reject a statement, and leave the transaction open and healthy. */
+  @ParameterizedTest
+  @ValueSource(strings = {PREPARE, DECIDE})
+  void statementThatIsNeverSentCommitsNothing(String step) throws Exception {
+    for (Exception rejection : List.of(new SQLException("rejected by a filter"), new IllegalArgumentException("rejected by a filter"))) {
+      pools.get(step.equals(PREPARE) ? LEDGER : ORDERS).before(step, connection -> {
+        throw rejection;
+      });
+      rollsBack("rejected by a filter", () -> insert(ORDERS, LEDGER, AUDIT));
+    }
   }
 
   @ParameterizedTest
