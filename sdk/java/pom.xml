@@ -114,6 +114,12 @@
       </properties>
     </profile>
     <profile>
+      <id>jta-benchmark</id>
+      <modules>
+        <module>jta-benchmark</module>
+      </modules>
+    </profile>
+    <profile>
       <id>lint</id>
       <build>
         <plugins>
@@ -157,6 +163,7 @@
                 <directory>assent-spring-boot-starter/src</directory>
                 <directory>integration/src</directory>
                 <directory>example/src</directory>
+                <directory>jta-benchmark/src</directory>
               </sourceDirectories>
               <includeResources>false</includeResources>
             </configuration>
