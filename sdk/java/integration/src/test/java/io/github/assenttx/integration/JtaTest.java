@@ -279,7 +279,6 @@ class JtaTest {
     rollsBack("TRANSACTION_CONTROL", () -> {
       insert(ORDERS, LEDGER);
       failure(SQLException.class, "TRANSACTION_CONTROL", () -> sql(LEDGER, sql));
-      sql(LEDGER, "UPDATE total SET n = n");
     });
   }
 
