@@ -1,7 +1,7 @@
 // What the conformance suites cannot see: the API's own shape, its guards, and registration with a real coordinator.
 import assert from "node:assert/strict";
 import { AsyncResource } from "node:async_hooks";
-import { randomUUID } from "node:crypto";
+import { hash, randomUUID } from "node:crypto";
 import { createServer, Socket } from "node:net";
 import { Readable } from "node:stream";
 import { after, before, test } from "node:test";
@@ -299,6 +299,24 @@ test("a connection whose enter fails does not return to the pool inside its tran
   });
   assert.equal(response.status, 503);
   assert.equal(await database.value("SELECT 1"), 1);
+});
+
+test("a repeated vote without results is not pending", async (t) => {
+  const database = await createDatabase("SELECT");
+  const service = participant("seats", fromPg(database.pool), { url: server.url }).operation("book", z.any(), () => {});
+  cleanupsOf(t)(database.drop, () => service.close());
+  app.use("/seats", service.node);
+  const payload = { op: "book" };
+  const call = { transaction: newId(), cluster: "a".repeat(32), branch: 1, service: "seats", phase: "prepare", count: 1 };
+  const body = JSON.stringify({ ...call, operations: [{ payload }], digest: hash("sha256", JSON.stringify(payload)) });
+  for (let calls = 0; calls < 2; calls++) {
+    const response = await fetch(`${server.url}/seats/prepare`, {
+      method: "POST",
+      headers: { "content-type": "application/json" },
+      body,
+    });
+    assert.deepEqual(await response.json(), { vote: "yes" });
+  }
 });
 
 test("more transactions than connections queue, and leave the pool usable", async () => {

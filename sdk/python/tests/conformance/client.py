@@ -9,7 +9,17 @@ from contextlib import contextmanager, nullcontext, suppress
 
 from effects import ADAPTERS
 
-from assent_tx import Aborted, AsyncClient, Client, Lock, Operation, OutcomeUnknown, Rejected, Replayed
+from assent_tx import (
+    Aborted,
+    AsyncClient,
+    Client,
+    Lock,
+    Operation,
+    OutcomeUnknown,
+    Rejected,
+    Replayed,
+    ResultsOmittedError,
+)
 
 effects = ADAPTERS[sys.argv[1]](pool_size=10)
 output = threading.Lock()
@@ -95,6 +105,15 @@ class Request:
             self.response |= {"id": transaction.id, "state": transaction.state}
             if transaction.replayed and transaction.idempotency_key:
                 self.response["outcome"] = "replayed"
+            if self.fields.get("submit", {}).get("read"):
+                self.read(transaction)
+
+    def read(self, transaction):
+        try:
+            pairs = zip(self.fields["submit"]["operations"], transaction.branches, strict=False)
+            self.response["results"] = [b.result if "action" in op else next(iter(b.results), None) for op, b in pairs]
+        except ResultsOmittedError:
+            self.response["omitted"] = True
 
     @contextmanager
     def responding(self):
@@ -169,6 +188,7 @@ features = [
     "bounded_retries",
     "stop_on_abort",
     "named_branches",
+    "results",
 ]
 if effects.adapter.is_async:  # a thread cannot be canceled
     features.append("cancel")

@@ -1,7 +1,7 @@
 // The program for `assent conformance client`.
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Aborted, Assent, OutcomeUnknown, Rejected, Replayed } from "@assent-tx/sdk";
+import { Aborted, Assent, OutcomeUnknown, Rejected, Replayed, ResultsOmittedError } from "@assent-tx/sdk";
 import { parse, stringify } from "../../dist/json.js";
 import { database, perform } from "./effects.js";
 
@@ -31,6 +31,15 @@ async function take(tx, list) {
   return results;
 }
 
+function resultsOf(t, operations) {
+  try {
+    return { results: operations.map(({ action }, i) => (action ? t.branches[i].result : t.branches[i].results?.[0]) ?? null) };
+  } catch (error) {
+    if (error instanceof ResultsOmittedError) return { omitted: true };
+    throw error;
+  }
+}
+
 async function call(assent, request, progress, signal) {
   const options = { signal, timeoutMs: request.timeout_ms, labels: request.labels };
   if ("idempotency_key" in request) options.idempotencyKey = request.idempotency_key;
@@ -38,8 +47,10 @@ async function call(assent, request, progress, signal) {
   if (request.get) return { outcome: "ok", state: (await assent.get(request.get, { signal })).state };
   if (request.rollback) return { outcome: "ok", state: (await assent.rollback(request.rollback, { signal })).state };
   if (request.submit) {
-    const { id, replayed } = await assent.submit(request.submit.operations, { ...options, id: request.submit.id });
-    return { outcome: replayed && options.idempotencyKey ? "replayed" : "committed", id };
+    const { operations, id, read } = request.submit;
+    const t = await assent.submit(operations, { ...options, id });
+    const outcome = t.replayed && options.idempotencyKey ? "replayed" : "committed";
+    return { outcome, id: t.id, ...(read && resultsOf(t, operations)) };
   }
   if (request.join !== undefined) {
     await assent.join(request.join ? { "assent-transaction": request.join } : {}, { locks, signal }, (_db, tx) =>
@@ -84,6 +95,7 @@ console.log(
       "codes",
       "positions",
       "named_branches",
+      "results",
     ],
   }),
 );

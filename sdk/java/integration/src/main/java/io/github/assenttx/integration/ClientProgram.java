@@ -17,6 +17,8 @@ import io.github.assenttx.Operation;
 import io.github.assenttx.OutcomeUnknownException;
 import io.github.assenttx.RejectedException;
 import io.github.assenttx.ReplayedException;
+import io.github.assenttx.ResultsOmittedException;
+import io.github.assenttx.Transaction;
 import io.github.assenttx.Tx;
 import io.github.assenttx.TxOptions;
 import java.io.BufferedReader;
@@ -40,7 +42,7 @@ record ClientProgram(Database database, Effects effects) {
   void serve() throws IOException {
     OUT.println("{\"features\":[\"submit\",\"run\",\"get\",\"labels\",\"order\",\"big_integers\",\"own\",\"join\","
         + "\"join_steps\",\"bounded_pool\",\"idempotency_keys\",\"bounded_retries\",\"cancel\",\"stop_on_abort\","
-        + "\"codes\",\"positions\",\"named_branches\"]}");
+        + "\"codes\",\"positions\",\"named_branches\",\"results\"]}");
     Map<Integer, Thread> running = new ConcurrentHashMap<>();
     BufferedReader in = new BufferedReader(new InputStreamReader(System.in, UTF_8));
     for (String line = in.readLine(); line != null; line = in.readLine()) {
@@ -86,7 +88,12 @@ record ClientProgram(Database database, Effects effects) {
     }
     Assent assent = builder.build();
     if (request.has("submit")) {
-      response.put("id", assent.submit(options(request), each(request.at("/submit/operations"), ClientProgram::operation)).id());
+      List<Operation> operations = each(request.at("/submit/operations"), ClientProgram::operation);
+      Transaction transaction = assent.submit(options(request), operations);
+      response.put("id", transaction.id());
+      if (request.at("/submit/read").asBoolean()) {
+        read(transaction, operations.size(), response);
+      }
     } else if (request.has("get")) {
       response.put("outcome", "ok").put("state", assent.get(request.get("get").asText()).state());
     } else if (request.has("rollback")) {
@@ -99,6 +106,18 @@ record ClientProgram(Database database, Effects effects) {
         response.put("id", tx.id()).put("tries", response.path("tries").asInt() + 1);
         return steps(tx, request);
       }));
+    }
+  }
+
+  private static void read(Transaction transaction, int count, ObjectNode response) throws Exception {
+    try {
+      ArrayNode results = Effects.MAPPER.createArrayNode();
+      for (Transaction.Branch branch : transaction.branches().subList(0, count)) {
+        results.add(Effects.MAPPER.readTree(branch.results().isEmpty() ? "null" : branch.results().getFirst().toString()));
+      }
+      response.set("results", results);
+    } catch (ResultsOmittedException e) {
+      response.put("omitted", true);
     }
   }
 

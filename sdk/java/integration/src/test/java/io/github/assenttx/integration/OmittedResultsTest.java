@@ -1,6 +1,7 @@
 package io.github.assenttx.integration;
 
 import static io.github.assenttx.integration.Await.failure;
+import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNull;
@@ -9,17 +10,31 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import static org.junit.jupiter.api.Assertions.fail;
 
 import com.sun.net.httpserver.HttpServer;
+import com.zaxxer.hikari.HikariDataSource;
 import io.github.assenttx.Assent;
 import io.github.assenttx.AssentException;
+import io.github.assenttx.Database;
 import io.github.assenttx.Json;
+import io.github.assenttx.Listener;
 import io.github.assenttx.Operation;
+import io.github.assenttx.Participant;
 import io.github.assenttx.ReplayedException;
 import io.github.assenttx.ResultsOmittedException;
 import io.github.assenttx.Transaction;
 import io.github.assenttx.TxOptions;
 import io.github.assenttx.integration.ScriptedNode.Reply;
 import java.io.IOException;
+import java.net.InetSocketAddress;
+import java.net.URI;
+import java.net.http.HttpClient;
+import java.net.http.HttpRequest;
+import java.net.http.HttpRequest.BodyPublishers;
+import java.net.http.HttpResponse.BodyHandlers;
+import java.security.MessageDigest;
+import java.util.ArrayList;
+import java.util.HexFormat;
 import java.util.List;
+import java.util.UUID;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
@@ -104,5 +119,31 @@ class OmittedResultsTest {
       return tx.now("seats", 1, String.class);
     }));
     assertEquals(List.of("transactions:begin", "operations", "rollback"), node.requests);
+  }
+
+  @Test
+  void repeatedVoteWithoutResultsIsNotPending() throws Exception {
+    String payload = "{\"op\":\"book\"}";
+    String digest = HexFormat.of().formatHex(MessageDigest.getInstance("SHA-256").digest(payload.getBytes(UTF_8)));
+    Postgres server = Postgres.fromVariable("ASSENT_TEST_DSN");
+    String name = "java_" + UUID.randomUUID().toString().replace("-", "");
+    server.query("CREATE DATABASE " + name);
+    try (HikariDataSource pool = server.database(name).pool(4);
+        HttpClient http = HttpClient.newHttpClient();
+        Listener listener = Participant.builder("seats", Database.of(pool)).operation("book", Json.class, (_, _) -> {}).build()
+            .listen(new InetSocketAddress("127.0.0.1", 0), "/assent")) {
+      List<String> bodies = new ArrayList<>();
+      for (String phase : List.of("prepare", "prepare", "rollback")) {
+        String call = """
+            {"transaction":"%s","cluster":"%s","branch":1,"service":"seats","phase":"%s","count":1,"digest":"%s",
+             "operations":[{"payload":%s}]}""".formatted(HOLDER, "a".repeat(32), phase, digest, payload);
+        HttpRequest request = HttpRequest.newBuilder(URI.create(listener.url() + "/" + phase)).header("Content-Type", "application/json")
+            .POST(BodyPublishers.ofString(call)).build();
+        bodies.add(http.send(request, BodyHandlers.ofString()).body());
+      }
+      assertEquals(List.of("{\"vote\":\"yes\"}", "{\"vote\":\"yes\"}"), bodies.subList(0, 2));
+    } finally {
+      server.query("DROP DATABASE " + name + " WITH (FORCE)");
+    }
   }
 }

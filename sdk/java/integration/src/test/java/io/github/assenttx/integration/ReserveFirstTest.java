@@ -82,6 +82,7 @@ class ReserveFirstTest {
   private static final TxOptions PATIENT = TxOptions.defaults().timeout(Duration.ofMinutes(10)).idleTimeout(Duration.ofMinutes(10));
   private static final Work NEVER = (db, reserved) -> fail("the function has run");
   private static final Consumer<Transaction> READ = transaction -> transaction.branches().getFirst().results();
+  private static final List<Placement> PLACEMENTS = List.of(Shop::reserveAndUse, Shop::commitAndUse);
   private static final int REFUSED = -1;
   private static final String MARIADB_NAME = "java_" + UUID.randomUUID().toString().replace("-", "");
   /** The payloads of the delivered messages. */
@@ -125,6 +126,10 @@ class ReserveFirstTest {
           Postgres.update(call.db(), "INSERT INTO debit VALUES (?)", debit.account());
           return 100 + debit.account();
         }, Lock.exclusive("account/{account}"))
+        .operationWithResult("report", Debit.class, (call, debit) -> {
+          Postgres.update(call.db(), "INSERT INTO debit VALUES (?)", debit.account());
+          return "x".repeat(600_000); // more than a participant stores
+        })
         .action("notify", Integer.class, (call, event) -> EVENTS.add(event)).build();
     listener = participant.listen(new InetSocketAddress("127.0.0.1", 0), "/assent");
     registration = participant.register(servers.coordinator.client().build(), listener.url());
@@ -349,10 +354,25 @@ class ReserveFirstTest {
 
   @ParameterizedTest
   @EnumSource
+  void readingOmittedResultsRollsBack(Adapter adapter) throws Exception {
+    Operation report = Operation.of("bank", new Debit("report", 1));
+    try (Shop shop = new Shop(adapter)) {
+      for (Placement placement : PLACEMENTS) {
+        shop.clear();
+        assertFalse(assertThrows(ResultsOmittedException.class, () -> placement.place(shop, report, READ)).committed());
+        shop.audit();
+        placement.place(shop, report, transaction -> assertTrue(transaction.toString().contains("<omitted>")));
+        shop.audit(1);
+      }
+    }
+  }
+
+  @ParameterizedTest
+  @EnumSource
   void recorderOmitsTheNextResults(Adapter adapter) throws Exception {
     Recorder recorder = new Recorder();
     try (Shop shop = new Shop(adapter, "shop-db", Map.of(), recorder)) {
-      for (Placement placement : List.<Placement>of(Shop::reserveAndUse, Shop::commitAndUse)) {
+      for (Placement placement : PLACEMENTS) {
         shop.clear();
         recorder.omitNextResults("bank");
         assertThrows(ResultsOmittedException.class, () -> placement.place(shop, debit(1).getFirst(), READ));
