@@ -37,6 +37,7 @@ type request struct {
 	Submit *struct {
 		ID         string
 		Operations []operation
+		Read       bool
 	}
 	Run           []step
 	Get, Rollback string
@@ -86,6 +87,7 @@ type response struct {
 	Message  string            `json:"message,omitempty"`
 	Tries    int               `json:"tries,omitempty"`
 	Results  []json.RawMessage `json:"results,omitempty"`
+	Omitted  bool              `json:"omitted,omitempty"`
 }
 
 // handler serves one request with a client that it creates from cfg.
@@ -103,7 +105,7 @@ func serve(ctx context.Context, databaseURL string, in io.Reader, out io.Writer,
 	requests, responses := json.NewDecoder(in), json.NewEncoder(out)
 	features := []string{
 		"submit", "run", "get", "labels", "order", "big_integers", "own", "join", "join_steps", "bounded_pool",
-		"idempotency_keys", "bounded_retries", "cancel", "stop_on_abort", "codes", "positions", "named_branches",
+		"idempotency_keys", "bounded_retries", "cancel", "stop_on_abort", "codes", "positions", "named_branches", "results",
 	}
 	if err := responses.Encode(map[string][]string{"features": features}); err != nil {
 		return err
@@ -195,6 +197,9 @@ func (c *call) perform(ctx context.Context, client *assent.Client) (err error) {
 		if t, err = client.Submit(ctx, s); err == nil && t.Replayed && c.IdempotencyKey != nil {
 			c.response.Outcome = "replayed"
 		}
+		if err == nil && c.Submit.Read {
+			err = c.read(t)
+		}
 	case c.Get != "":
 		c.response.Outcome = "ok"
 		t, err = client.Get(ctx, c.Get)
@@ -217,6 +222,25 @@ func (c *call) perform(ctx context.Context, client *assent.Client) (err error) {
 		c.response.ID, c.response.State = t.ID, t.State
 	}
 	return err
+}
+
+// read reports the result of each submitted operation, all of which have a branch of their own.
+func (c *call) read(t *assent.Transaction) (err error) {
+	for i, op := range c.Submit.Operations {
+		results := make([]json.RawMessage, 1)
+		if op.Action != "" {
+			results[0], err = t.Result(i)
+		} else {
+			results, err = t.Results(i)
+		}
+		if _, c.response.Omitted = errors.AsType[*assent.ResultsOmittedError](err); c.response.Omitted {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		c.response.Results = append(c.response.Results, append(results, nil)[0]) // null if there is none
+	}
+	return nil
 }
 
 func (c *call) ownDatabase() assent.OwnDatabase {

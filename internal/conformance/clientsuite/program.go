@@ -64,6 +64,7 @@ type request struct {
 type submission struct {
 	ID         string       `json:"id,omitempty"`
 	Operations []*operation `json:"operations"`
+	Read       bool         `json:"read,omitempty"`
 }
 
 type ownBranch struct {
@@ -129,6 +130,7 @@ type response struct {
 	Message  string            `json:"message"`
 	Tries    int               `json:"tries"`
 	Results  []json.RawMessage `json:"results"`
+	Omitted  bool              `json:"omitted"`
 }
 
 // program is the running program.

@@ -21,7 +21,7 @@ import (
 // features are those that a program can declare.
 var features = []string{
 	"submit", "run", "get", "labels", "order", "big_integers", "own", "join", "join_steps", "bounded_pool", "codes", "positions",
-	keysFeature, overloadFeature, cancelFeature, stopFeature, namedFeature,
+	keysFeature, overloadFeature, cancelFeature, stopFeature, namedFeature, resultsFeature,
 }
 
 // The sections of the documentation that state the requirements.
@@ -36,6 +36,7 @@ const (
 	cancelDoc   = doc + "aborts-and-cancellation"
 	ownDoc      = doc + "own-branches"
 	namedDoc    = doc + "named-branches"
+	resultsDoc  = doc + "results"
 )
 
 // clientCase is one case. needs lists the features that the program must declare.
@@ -49,7 +50,7 @@ type clientCase struct {
 // allCases begins with the cases that wait longest, so that the others run meanwhile.
 func allCases() []clientCase {
 	return slices.Concat(waitingCases(), overloadCases(), stopCases, idempotencyCases(), decisionCases(), cancelCases(),
-		submitCases, runCases, lossCases(), joinCases, namedCases, poolCases(), ownCases)
+		submitCases, runCases, lossCases(), joinCases, namedCases, poolCases(), ownCases, resultsCases())
 }
 
 // Cases returns all cases, for listing them. None of them can run.
