@@ -15,7 +15,7 @@ MEMORY = 0
 DEEP = -tags integration,deep
 E2E  = $(GOTEST) $(DEEP) ./internal/test/e2e -timeout 0 -v
 
-DEEP_PARTS = test-matrix test-race test-long sim fuzz kill kill-postgres kill-sdks history chaos failover neighbours versions test-servers test-deploy
+DEEP_PARTS = test-matrix test-race test-long sim fuzz kill kill-postgres kill-sdks kill-joint history chaos failover neighbours versions test-servers test-deploy
 
 # The race detector would slow the simulations down many times, and does not see the child processes of e2e and the SDKs.
 # Some seeds of sim/single do run under it, to show that shards share no memory.
@@ -75,6 +75,9 @@ kill-postgres: ## MINUTES of kills while money moves between two databases
 
 kill-sdks: ## MINUTES of kills while money moves between all four languages
 	$(SDKTEST) -timeout 0 -v -run TestTransfer -transfer.duration $(MINUTES)m
+
+kill-joint: ## MINUTES of kills and pauses while Java pods make joint commits in three databases
+	$(GOTEST) $(DEEP) $(SDKS) -timeout 0 -v -run TestJointTransfer -joint.duration $(MINUTES)m
 
 history: ## SESSIONS simulated histories, then a real one with HISTORY_SECONDS of kills
 	$(GOTEST) $(SIM)/sessions -timeout 0 -v -run 'TestSessions$$' -seed $(or $(FIRST_SEED),0) -seeds $(SESSIONS)

@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -108,6 +109,22 @@ func (p *Process) Running() bool {
 func (p *Process) Signal(signal syscall.Signal) {
 	if p.Running() {
 		_ = p.process.Signal(signal) // fails only if it has just exited
+	}
+}
+
+// SignalWithChildren is Signal for a program whose children have left its process group, as PostgreSQL's do. The program
+// gets the signal first, so that it starts no further child after a SIGSTOP.
+func (p *Process) SignalWithChildren(signal syscall.Signal) {
+	if !p.Running() {
+		return
+	}
+	p.Signal(signal)
+	children, _ := exec.CommandContext(context.Background(), "pgrep", "-P", strconv.Itoa(p.process.Pid)).Output() // fails if there is none
+	for field := range strings.FieldsSeq(string(children)) {
+		pid, _ := strconv.Atoi(field)
+		if child, err := os.FindProcess(pid); err == nil && pid > 0 {
+			_ = child.Signal(signal) // fails only if it has just exited
+		}
 	}
 }
 

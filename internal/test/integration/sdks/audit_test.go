@@ -31,7 +31,7 @@ const (
 	initialBalance = 10_000
 )
 
-// transfer has one leg in each database, in the order of the sites. The amounts sum to zero.
+// transfer has one leg for each database, in the order of the sites. The amounts sum to zero. A leg without a role is unused.
 type transfer struct {
 	id      string
 	legs    []leg
@@ -68,31 +68,39 @@ type snapshot struct {
 func (s *snapshot) audit() (problems []string) {
 	report := func(format string, args ...any) { problems = append(problems, fmt.Sprintf(format, args...)) }
 	for _, t := range s.transfers {
-		var present []string
-		for _, l := range s.ledgers {
-			if len(l.entries[t.id]) > 0 {
-				present = append(present, l.name)
-			}
-		}
-		applied := len(present) > 0
-		switch commits := s.commits[t.id]; {
-		case applied && len(present) < len(s.ledgers):
-			report("%s (%s) is only in %v", t.id, t.outcome, present)
-		case applied && t.outcome == aborted:
-			report("%s was reported as aborted, but is applied", t.id)
-		case !applied && t.outcome == committed:
-			report("%s was reported as committed, but is in no database", t.id)
-		case applied && commits != 1, !applied && commits != 0:
+		present := s.auditAtomicity(t, report)
+		if commits := s.commits[t.id]; commits != min(len(present), 1) {
 			report("%s is in %d databases, but the coordinator committed it %d times", t.id, len(present), commits)
 		}
 	}
 	for site := range s.ledgers {
-		s.auditLedger(site, report)
+		s.auditLedger(site, report, roleOwn, roleJoined, roleOperation)
 	}
 	return problems
 }
 
-func (s *snapshot) auditLedger(site int, report func(string, ...any)) {
+// auditAtomicity compares the databases of a transfer with each other and with its outcome. It returns those that have it.
+func (s *snapshot) auditAtomicity(t transfer, report func(string, ...any)) (present []string) {
+	missing := false
+	for site, l := range s.ledgers {
+		if len(l.entries[t.id]) > 0 {
+			present = append(present, l.name)
+		} else if t.legs[site].role != "" {
+			missing = true
+		}
+	}
+	switch applied := len(present) > 0; {
+	case applied && missing:
+		report("%s (%s) is only in %v", t.id, t.outcome, present)
+	case applied && t.outcome == aborted:
+		report("%s was reported as aborted, but is applied", t.id)
+	case !applied && t.outcome == committed:
+		report("%s was reported as committed, but is in no database", t.id)
+	}
+	return present
+}
+
+func (s *snapshot) auditLedger(site int, report func(string, ...any), wantRoles ...role) {
 	l := s.ledgers[site]
 	unexplained, changes, roles := maps.Clone(l.entries), map[int]int64{}, map[role]bool{}
 	for _, t := range s.transfers {
@@ -114,7 +122,7 @@ func (s *snapshot) auditLedger(site int, report func(string, ...any)) {
 			report("%s: account %d has %d, but its entries give %d", l.name, account, got, want)
 		}
 	}
-	for _, r := range []role{roleOwn, roleJoined, roleOperation} {
+	for _, r := range wantRoles {
 		if !roles[r] {
 			report("%s never committed in the role %s", l.name, r)
 		}

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -30,6 +31,7 @@ type system struct {
 	cluster   *serveproc.Cluster
 	sites     []*site
 	processes []process
+	agentLogs []string // their files
 
 	// slowStarters names the processes that need much CPU to start. No transfer begins meanwhile.
 	slowStarters []string
@@ -56,6 +58,7 @@ type process struct {
 	kill    func()
 	running func() bool
 	log     func() string
+	signal  func(syscall.Signal) // reaches its child processes too
 }
 
 func startSystem(t *testing.T, relayLanguages []string) *system {
@@ -89,6 +92,7 @@ func startSystemWith(t *testing.T, shards string, relayLanguages []string, build
 	for _, n := range cluster.Nodes {
 		s.processes = append(s.processes, process{
 			"node " + n.Name, func(ctx context.Context) error { return n.Start(ctx) }, n.Kill, n.Running, n.LogText,
+			func(signal syscall.Signal) { _ = syscall.Kill(n.Pid(), signal) }, // fails only if it has exited
 		})
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
@@ -101,18 +105,25 @@ func startSystemWith(t *testing.T, shards string, relayLanguages []string, build
 }
 
 func (s *system) startSite(t *testing.T, dir, name, relayProgram string) {
+	added := s.startPostgres(t, dir, name)
+	added.url, added.participant = s.startRelay(t, dir, name, &localserver.Process{
+		Command: []string{relayProgram}, Env: []string{"DATABASE_URL=" + added.postgres.DSN("postgres"), "SERVICE=" + name, relayVariable + "=1"},
+	}), name
+}
+
+// startPostgres adds a site that has no relay yet.
+func (s *system) startPostgres(t *testing.T, dir, name string) *site {
 	server := pgtest.Start(t)
 	s.processes = append(s.processes, process{
-		"PostgreSQL of " + name, func(context.Context) error { return server.Restart() }, server.Kill, server.Running, server.Log,
+		"PostgreSQL of " + name, func(context.Context) error { return server.Restart() }, server.Kill, server.Running, server.Log, server.Signal,
 	})
 	testkit.NoError(t, server.SQL(t.Context(), "postgres", createAccount, createEntry,
 		fmt.Sprintf(`INSERT INTO account SELECT generate_series(0, %d), %d`, accounts-1, initialBalance)))
-	dsn := server.DSN("postgres")
-	s.startAgent(t, dir, name, dsn, "postgres")
-	program := &localserver.Process{Command: []string{relayProgram}, Env: []string{"DATABASE_URL=" + dsn, "SERVICE=" + name, relayVariable + "=1"}}
-	added := &site{name: name, url: s.startRelay(t, dir, name, program), participant: name, postgres: server}
+	s.startAgent(t, dir, name, server.DSN("postgres"), "postgres")
+	added := &site{name: name, postgres: server}
 	added.read = added.readPostgres
 	s.sites = append(s.sites, added)
+	return added
 }
 
 func (s *system) nodesVariable() string { return "ASSENT_URL=" + strings.Join(s.cluster.URLs(), ",") }
@@ -120,10 +131,12 @@ func (s *system) nodesVariable() string { return "ASSENT_URL=" + strings.Join(s.
 func (s *system) startAgent(t *testing.T, dir, name, dsn, kind string, flags ...string) {
 	address, err := freeport.Address()
 	testkit.NoError(t, err)
+	logFile := filepath.Join(dir, name+"-agent.log")
+	s.agentLogs = append(s.agentLogs, logFile)
 	s.startProgram(t, "agent of "+name, "http://"+address+"/healthz", &localserver.Process{
 		Command: append([]string{binary(t), "agent", kind, "--service", name + "-db", "--listen", address}, flags...),
 		Env:     []string{s.nodesVariable(), "ASSENT_AGENT_DSN=" + dsn},
-		LogFile: filepath.Join(dir, name+"-agent.log"),
+		LogFile: logFile,
 	})
 }
 
@@ -155,7 +168,7 @@ func (s *system) startProgram(t *testing.T, name, healthURL string, p *localserv
 		})
 	}
 	t.Cleanup(p.Kill)
-	s.processes = append(s.processes, process{name, start, p.Kill, p.Running, p.Log})
+	s.processes = append(s.processes, process{name, start, p.Kill, p.Running, p.Log, p.Signal})
 	testkit.NoError(t, start(t.Context()))
 }
 

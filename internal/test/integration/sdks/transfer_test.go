@@ -86,12 +86,7 @@ func auditTransfers(t *testing.T, s *system, during func(*load)) []transfer {
 // killAtRandom kills and restarts one process at a time. Each round takes every process once, and the first
 // round is always completed.
 func killAtRandom(t *testing.T, s *system, l *load) (kills int) {
-	seed := *transferSeed
-	if seed == 0 {
-		seed = rand.Uint64()
-	}
-	t.Logf("-transfer.seed %d", seed)
-	dice := rand.New(rand.NewPCG(seed, 0))
+	dice := newDice(t)
 	for end := time.Now().Add(*transferDuration); ; {
 		for _, i := range dice.Perm(len(s.processes)) {
 			if kills >= len(s.processes) && time.Now().After(end) {
@@ -117,6 +112,16 @@ func killAtRandom(t *testing.T, s *system, l *load) (kills int) {
 			t.Logf("killed %s; every relay had committed again after %.1fs", p.name, time.Since(began).Seconds())
 		}
 	}
+}
+
+// newDice returns the source of an order of faults, and logs how to repeat it.
+func newDice(t *testing.T) *rand.Rand {
+	seed := *transferSeed
+	if seed == 0 {
+		seed = rand.Uint64()
+	}
+	t.Logf("-transfer.seed %d", seed)
+	return rand.New(rand.NewPCG(seed, 0))
 }
 
 // plantFaults damages real databases, to show that the snapshot sees what the audit looks for.
@@ -174,6 +179,7 @@ func (s *system) unrecorded(t *testing.T) (missing []string) {
 // load is the clients, each of which sends one transfer at a time to a random relay.
 type load struct {
 	sites    []*site
+	plan     plan
 	client   *http.Client
 	stopping chan struct{}
 	running  sync.WaitGroup
@@ -185,9 +191,19 @@ type load struct {
 	latest    []int      // by site, the highest number among the committed transfers that it ran
 }
 
+// plan makes up a transfer, and the request for the relay of the site origin.
+type plan func(id string, origin int) (tr transfer, request any)
+
 func startLoad(t *testing.T, sites []*site) *load {
+	return startPlannedLoad(t, sites, func(id string, origin int) (transfer, any) {
+		tr := randomTransfer(id, len(sites), origin)
+		return tr, relayRequest(sites, tr)
+	})
+}
+
+func startPlannedLoad(t *testing.T, sites []*site, p plan) *load {
 	l := &load{
-		sites: sites, stopping: make(chan struct{}), latest: make([]int, len(sites)),
+		sites: sites, plan: p, stopping: make(chan struct{}), latest: make([]int, len(sites)),
 		client: &http.Client{Transport: &http.Transport{DisableKeepAlives: true}},
 	}
 	t.Cleanup(l.running.Wait)
@@ -242,10 +258,10 @@ func (l *load) sendOne(t *testing.T) outcome {
 	l.mu.Unlock()
 
 	origin := rand.IntN(len(l.sites))
-	tr := randomTransfer(fmt.Sprint("t", number), len(l.sites), origin)
+	tr, request := l.plan(fmt.Sprint("t", number), origin)
 	began := time.Now()
 	var err error
-	if tr.outcome, err = l.send(t.Context(), origin, tr); err != nil {
+	if tr.outcome, err = l.send(t.Context(), origin, request); err != nil {
 		t.Errorf("%s at relay %s: %v", tr.id, l.sites[origin].name, err)
 	}
 	if took := time.Since(began); took > slowTransfer {
@@ -280,22 +296,25 @@ func randomTransfer(id string, sites, origin int) transfer {
 	return tr
 }
 
-// send returns the outcome that the relay reports. A broken connection is not an error, because relays are
-// killed. A relay that hangs or responds with anything but an outcome is.
-func (l *load) send(ctx context.Context, origin int, tr transfer) (outcome, error) {
+func relayRequest(sites []*site, tr transfer) transferRequest {
 	request := transferRequest{Join: []remote{}, Defer: []remote{}}
 	for i, g := range tr.legs {
 		switch g.role {
 		case roleOwn:
 			request.posting = posting{Transfer: tr.id, Account: g.account, Amount: g.amount}
 		case roleJoined:
-			request.Join = append(request.Join, remote{URL: l.sites[i].url + "/join", Account: g.account, Amount: g.amount})
+			request.Join = append(request.Join, remote{URL: sites[i].url + "/join", Account: g.account, Amount: g.amount})
 		case roleOperation:
-			request.Defer = append(request.Defer, remote{Service: l.sites[i].participant, Account: g.account, Amount: g.amount})
+			request.Defer = append(request.Defer, remote{Service: sites[i].participant, Account: g.account, Amount: g.amount})
 		}
 	}
 	rand.Shuffle(len(request.Join), func(i, j int) { request.Join[i], request.Join[j] = request.Join[j], request.Join[i] })
+	return request
+}
 
+// send returns the outcome that the relay reports. A broken connection is not an error, because relays are
+// killed. A relay that hangs or responds with anything but an outcome is.
+func (l *load) send(ctx context.Context, origin int, request any) (outcome, error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	var body []byte

@@ -102,6 +102,9 @@ func (s *Server) Restart(flags ...string) error {
 // Running reports whether the server's process is running.
 func (s *Server) Running() bool { return s.server.Running() }
 
+// Signal sends a signal, such as SIGSTOP, to the server.
+func (s *Server) Signal(signal syscall.Signal) { s.server.Signal(signal) }
+
 // Kill simulates a crash with SIGKILL.
 func (s *Server) Kill() { s.server.Kill() }
 

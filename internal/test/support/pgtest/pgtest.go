@@ -113,6 +113,9 @@ func (c *Cluster) ping(ctx context.Context) error { return c.SQL(ctx, "postgres"
 // Running reports whether the postmaster is running.
 func (c *Cluster) Running() bool { return c.server.Running() }
 
+// Signal sends a signal, such as SIGSTOP, to all of the server's processes.
+func (c *Cluster) Signal(signal syscall.Signal) { c.server.SignalWithChildren(signal) }
+
 // Kill simulates a crash by sending SIGKILL to the postmaster.
 func (c *Cluster) Kill() { c.server.Stop(syscall.SIGKILL) }
 
