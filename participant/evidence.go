@@ -18,7 +18,12 @@ func (p *Participant) readEvidence(ctx context.Context, identity string, r evide
 	if err := p.checkIdentity(&Call{Identity: identity}); err != nil {
 		return evidence.Report{}, err
 	}
-	return p.branches.Evidence(p.mayOverflow(ctx, PhaseStatus), r)
+	ctx = p.mayOverflow(ctx, PhaseStatus)
+	report, err := p.branches.Evidence(ctx, r)
+	if err == nil {
+		err = p.addJointEvidence(ctx, r, &report)
+	}
+	return report, err
 }
 
 // checkEvidenceRequest validates the field verify of a status call. A nil request is valid.

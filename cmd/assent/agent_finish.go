@@ -41,8 +41,8 @@ Without --commit or --rollback, this command lists the database's prepared branc
   assent agent finish --kind redis --dsn-file shop.dsn
   assent agent finish --kind redis --dsn-file shop.dsn --commit 0197b0c4-8000-7abc-8000-000000000001/1
 
-A branch of a transaction with decided_by ends only as the deciding database says. The
-command runs the check there, and stops if that is not possible.
+A branch of a joint commit, or of a transaction with decided_by, ends only as the deciding
+database says. The command runs the check there, and stops if that is not possible.
 
 Use the agent's DSN and --dsn-ca. The agent may keep running. The outcome is recorded in the database,
 so the branch cannot run again. It must agree with the coordinator's decision, unless
@@ -86,6 +86,13 @@ func (c *agentFinishCmd) Run(ctx context.Context, std *streams, databases config
 		if err != nil {
 			return err
 		}
+		jointBranches, err := a.JointBranches(ctx)
+		if err != nil {
+			return err
+		}
+		if printJoint(std, jointBranches, nil); len(branches) == 0 && len(jointBranches) > 0 {
+			return nil
+		}
 		return printPrepared(std, branches)
 	}
 	for _, name := range wanted {
@@ -103,6 +110,9 @@ type branchName struct {
 }
 
 func (c *agentFinishCmd) finish(ctx context.Context, std *streams, a *agent.Agent, name branchName, phase participant.Phase) error {
+	if found, err := c.finishJoint(ctx, std, a, name, phase); found || err != nil {
+		return err
+	}
 	branches, err := a.Prepared(ctx, name.id)
 	if err != nil {
 		return err
@@ -120,10 +130,6 @@ func (c *agentFinishCmd) finish(ctx context.Context, std *streams, a *agent.Agen
 		return &exitError{exitRefused, fmt.Errorf(
 			"%s is not prepared in this database: without --commit or --rollback, the command lists the branches that are", name.text)}
 	}
-	done := "committed"
-	if phase == participant.PhaseRollback {
-		done = "rolled back"
-	}
 	for _, b := range branches {
 		if err := c.confirm(ctx, std, a, b, phase); err != nil {
 			return err
@@ -137,9 +143,21 @@ func (c *agentFinishCmd) finish(ctx context.Context, std *streams, a *agent.Agen
 		if err := a.Finish(ctx, b, phase); err != nil {
 			return err
 		}
-		fmt.Fprintf(std.out, "%s/%d is %s\n", b.Transaction, b.Branch, done)
+		fmt.Fprintf(std.out, "%s/%d is %s\n", b.Transaction, b.Branch, pastTense(phase))
 	}
 	return nil
+}
+
+func pastTense(phase participant.Phase) string {
+	if phase == participant.PhaseRollback {
+		return "rolled back"
+	}
+	return "committed"
+}
+
+// overruledError reports that the deciding database does not confirm an operator's choice.
+func overruledError(err error) error {
+	return &exitError{exitRefused, fmt.Errorf("%s; only --force overrules the deciding database", quoteIfNeeded(err.Error()))}
 }
 
 func (c *agentFinishCmd) confirm(ctx context.Context, std *streams, a *agent.Agent, b participant.InDoubt, phase participant.Phase) error {
@@ -148,7 +166,7 @@ func (c *agentFinishCmd) confirm(ctx context.Context, std *streams, a *agent.Age
 	}
 	warning, err := a.Confirm(ctx, b, phase)
 	if _, ruled := errors.AsType[*agent.RulingError](err); ruled {
-		return &exitError{exitRefused, fmt.Errorf("%s; only --force overrules the deciding database", quoteIfNeeded(err.Error()))}
+		return overruledError(err)
 	}
 	if errors.Is(err, agent.ErrUnconfirmed) {
 		return &exitError{exitRefused, fmt.Errorf("%w; check the transaction's other services, and use --force if you are sure", err)}

@@ -85,8 +85,10 @@ The database of a service that uses an SDK is rebound in the same way. For SQLit
 --kind sqlite --dsn FILE. Only the service can end the branches of its own handlers, so end
 those first: see "A database belongs to another coordinator" in the runbook.
 
-Transactions with decided_by are the exception: the command runs their check, and ends
-them as it says. So rebind the deciding databases first, and start their agents.`
+Transactions with decided_by and joint commits are the exception: the command runs their check,
+and ends them as it says. So rebind the deciding databases first, and start their agents. If two
+databases decide each other's joint commits, rebind the first with --force alone: its
+joint commits then stay prepared, for assent agent finish.`
 }
 
 // allBranches is the value of --commit or --rollback that matches every transaction not listed by ID.
@@ -116,6 +118,12 @@ func (c *agentRebindCmd) Run(ctx context.Context, std *streams, databases config
 	}
 	outcomes, objections := c.decide(ctx, std, a, b)
 	undecided := printInDoubt(std, b.InDoubt, outcomes)
+	jointOutcomes, jointObjections := c.decideJoint(ctx, std, a, b.Joint)
+	objections = append(objections, jointObjections...)
+	if len(b.Joint) > 0 {
+		fmt.Fprintln(std.out)
+		printJoint(std, b.Joint, jointOutcomes)
+	}
 	printRecentMarks(std, a.RecentMarks(ctx, shownMarks))
 	switch {
 	case c.DryRun:
@@ -129,6 +137,9 @@ func (c *agentRebindCmd) Run(ctx context.Context, std *streams, databases config
 	case undecided > 0:
 		return &exitError{exitRefused, fmt.Errorf(
 			"%d branches are in doubt: decide each transaction with --commit ID or --rollback ID, or \"all\" for the rest", undecided)}
+	}
+	if err := finishJointBranches(ctx, a, jointOutcomes); err != nil {
+		return err
 	}
 	if err := a.Rebind(ctx, b, func(d participant.InDoubt) participant.Phase { return outcomes[d.Transaction] }); err != nil {
 		return err
@@ -160,8 +171,8 @@ func printRecentMarks(std *streams, ids []string) {
 	if len(ids) == 0 {
 		return
 	}
-	fmt.Fprintln(std.out, "\nThis database has decided local commits. Start its agent before you rebind other databases,")
-	fmt.Fprintln(std.out, "so that the coordinator can find them. The newest are:")
+	fmt.Fprintln(std.out, "\nThis database has decided local commits or joint commits. Start its agent under its former name")
+	fmt.Fprintln(std.out, "before you rebind other databases, so that the coordinator can find them. The newest are:")
 	for _, id := range ids {
 		fmt.Fprintln(std.out, "  "+quoteIfNeeded(id))
 	}

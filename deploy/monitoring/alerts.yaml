@@ -510,6 +510,23 @@ groups:
           summary: "An instance of {{ $labels.service }} keeps failing"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentinstancefailing
 
+      - alert: AssentJointBranchStuck
+        expr: max by (job, cluster, service) (assent:finding{kind="joint_branch_stuck"})
+        keep_firing_for: 2m
+        labels: {severity: critical, finding: joint_branch_stuck}
+        annotations:
+          summary: "{{ $labels.service }} holds prepared branches of joint commits that its agent cannot end"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentjointbranchstuck
+
+      - alert: AssentJointCommitsUnverified
+        expr: max by (job, cluster, service) (assent:finding{kind="joint_commits_unverified"})
+        for: 1m
+        keep_firing_for: 2m
+        labels: {severity: info, finding: joint_commits_unverified}
+        annotations:
+          summary: "The database of {{ $labels.service }} may have lost joint commits"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentjointcommitsunverified
+
       - alert: AssentKeyQueueLong
         expr: max by (job, cluster) (assent:finding{kind="key_queue"})
         for: 5m

@@ -74,7 +74,8 @@ func Open(ctx context.Context, s *Settings, baseURL string, registerer prometheu
 		Service: s.Service, MaxInFlight: s.MaxInFlight, FinishOnly: s.FinishOnly, Logger: log, Metrics: a.metrics, Registerer: registerer,
 		RequestSweep:     a.requestSweep,
 		SyncRegistration: a.registrar.Sync, OperationsPending: a.OperationsPending, UnchangedOperations: a.UnchangedOperations,
-		Rejection: a.Rejection, StuckJoint: a.StuckJoint,
+		Rejection: a.Rejection, ListJoint: coord.listJoint, JointMarksInterval: s.JointMarksInterval,
+		AddJointProblems: a.addJointProblems,
 	})
 	if err == nil {
 		err = a.attach(backend, registerer)
@@ -142,6 +143,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	}
 	if db, ok := a.backend.(JointDatabase); ok {
 		swept.Go(func() { a.recoverJointForever(ctx, db) })
+		swept.Go(func() { a.announceJointProblems(ctx) })
 	}
 	defer swept.Wait()
 	defer cancel()

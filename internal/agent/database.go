@@ -3,10 +3,12 @@ package agent
 import (
 	"context"
 	"log/slog"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/assent-tx/assent/internal/protocol/joint"
+	"github.com/assent-tx/assent/internal/protocol/problem"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -73,8 +75,11 @@ type Environment struct {
 	UnchangedOperations func(ctx context.Context) ([]string, error)
 	// Rejection is Agent.Rejection.
 	Rejection func() string
-	// StuckJoint is Agent.StuckJoint.
-	StuckJoint func() []joint.Stuck
+
+	ListJoint          joint.ListFunc // for the clean-up of marks
+	JointMarksInterval time.Duration  // see Settings.JointMarksInterval
+	// AddJointProblems adds the branches of joint commits that need an operator to the problems of a listing.
+	AddJointProblems func(*problem.Listed)
 }
 
 // Backend is the database or queue that an agent connects to. It must implement at least one of the first two

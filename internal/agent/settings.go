@@ -33,6 +33,8 @@ type Settings struct {
 	OwnNode *discovery.Config `kong:"-" json:"-"`
 	// FinishOnly is set by the commands that end branches, and begin none.
 	FinishOnly bool `kong:"-" json:"-"`
+	// JointMarksInterval replaces the time between rounds of deleting the marks of joint commits. Only tests set it.
+	JointMarksInterval time.Duration `kong:"-" json:"-"`
 	// JointInterval is the time between two listings of the branches of joint commits. Only tests set it.
 	JointInterval time.Duration `kong:"-" json:"-"`
 

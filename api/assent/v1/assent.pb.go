@@ -7746,6 +7746,125 @@ func (x *DeleteServiceRequest) GetName() string {
 	return ""
 }
 
+// Names a database that takes part in joint commits.
+type ListJointBranchesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Its digest: 12 hex digits, as in the scope of a mark.
+	Database      string `protobuf:"bytes,1,opt,name=database,proto3" json:"database,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListJointBranchesRequest) Reset() {
+	*x = ListJointBranchesRequest{}
+	mi := &file_assent_v1_assent_proto_msgTypes[79]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListJointBranchesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListJointBranchesRequest) ProtoMessage() {}
+
+func (x *ListJointBranchesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[79]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListJointBranchesRequest.ProtoReflect.Descriptor instead.
+func (*ListJointBranchesRequest) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{79}
+}
+
+func (x *ListJointBranchesRequest) GetDatabase() string {
+	if x != nil {
+		return x.Database
+	}
+	return ""
+}
+
+// The prepared branches of joint commits in one database.
+type ListJointBranchesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the database's service.
+	Service string `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	// Only if this is true does a missing id prove that its branch has ended.
+	Complete bool `protobuf:"varint,2,opt,name=complete,proto3" json:"complete,omitempty"`
+	// The ids of the joint commits, in order.
+	Transactions []string `protobuf:"bytes,3,rep,name=transactions,proto3" json:"transactions,omitempty"`
+	// Why there is no listing. Absent if it is complete.
+	Error         string `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListJointBranchesResponse) Reset() {
+	*x = ListJointBranchesResponse{}
+	mi := &file_assent_v1_assent_proto_msgTypes[80]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListJointBranchesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListJointBranchesResponse) ProtoMessage() {}
+
+func (x *ListJointBranchesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[80]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListJointBranchesResponse.ProtoReflect.Descriptor instead.
+func (*ListJointBranchesResponse) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{80}
+}
+
+func (x *ListJointBranchesResponse) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *ListJointBranchesResponse) GetComplete() bool {
+	if x != nil {
+		return x.Complete
+	}
+	return false
+}
+
+func (x *ListJointBranchesResponse) GetTransactions() []string {
+	if x != nil {
+		return x.Transactions
+	}
+	return nil
+}
+
+func (x *ListJointBranchesResponse) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
 // Requests the state of the cluster.
 type GetClusterRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -7755,7 +7874,7 @@ type GetClusterRequest struct {
 
 func (x *GetClusterRequest) Reset() {
 	*x = GetClusterRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[79]
+	mi := &file_assent_v1_assent_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7767,7 +7886,7 @@ func (x *GetClusterRequest) String() string {
 func (*GetClusterRequest) ProtoMessage() {}
 
 func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[79]
+	mi := &file_assent_v1_assent_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7780,7 +7899,7 @@ func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetClusterRequest.ProtoReflect.Descriptor instead.
 func (*GetClusterRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{79}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{81}
 }
 
 // Names the node to drain.
@@ -7794,7 +7913,7 @@ type DrainNodeRequest struct {
 
 func (x *DrainNodeRequest) Reset() {
 	*x = DrainNodeRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[80]
+	mi := &file_assent_v1_assent_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7806,7 +7925,7 @@ func (x *DrainNodeRequest) String() string {
 func (*DrainNodeRequest) ProtoMessage() {}
 
 func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[80]
+	mi := &file_assent_v1_assent_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7819,7 +7938,7 @@ func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*DrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{80}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *DrainNodeRequest) GetName() string {
@@ -7840,7 +7959,7 @@ type UndrainNodeRequest struct {
 
 func (x *UndrainNodeRequest) Reset() {
 	*x = UndrainNodeRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[81]
+	mi := &file_assent_v1_assent_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7852,7 +7971,7 @@ func (x *UndrainNodeRequest) String() string {
 func (*UndrainNodeRequest) ProtoMessage() {}
 
 func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[81]
+	mi := &file_assent_v1_assent_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7865,7 +7984,7 @@ func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*UndrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{81}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *UndrainNodeRequest) GetName() string {
@@ -7886,7 +8005,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[82]
+	mi := &file_assent_v1_assent_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7898,7 +8017,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[82]
+	mi := &file_assent_v1_assent_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7911,7 +8030,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{82}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *RemoveNodeRequest) GetName() string {
@@ -7932,7 +8051,7 @@ type SetReplicasRequest struct {
 
 func (x *SetReplicasRequest) Reset() {
 	*x = SetReplicasRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[83]
+	mi := &file_assent_v1_assent_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7944,7 +8063,7 @@ func (x *SetReplicasRequest) String() string {
 func (*SetReplicasRequest) ProtoMessage() {}
 
 func (x *SetReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[83]
+	mi := &file_assent_v1_assent_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7957,7 +8076,7 @@ func (x *SetReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetReplicasRequest.ProtoReflect.Descriptor instead.
 func (*SetReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{83}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *SetReplicasRequest) GetReplicas() uint32 {
@@ -7980,7 +8099,7 @@ type GrowClusterRequest struct {
 
 func (x *GrowClusterRequest) Reset() {
 	*x = GrowClusterRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[84]
+	mi := &file_assent_v1_assent_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7992,7 +8111,7 @@ func (x *GrowClusterRequest) String() string {
 func (*GrowClusterRequest) ProtoMessage() {}
 
 func (x *GrowClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[84]
+	mi := &file_assent_v1_assent_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8005,7 +8124,7 @@ func (x *GrowClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrowClusterRequest.ProtoReflect.Descriptor instead.
 func (*GrowClusterRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{84}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *GrowClusterRequest) GetShards() uint32 {
@@ -8038,7 +8157,7 @@ type GrowClusterResponse struct {
 
 func (x *GrowClusterResponse) Reset() {
 	*x = GrowClusterResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[85]
+	mi := &file_assent_v1_assent_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8050,7 +8169,7 @@ func (x *GrowClusterResponse) String() string {
 func (*GrowClusterResponse) ProtoMessage() {}
 
 func (x *GrowClusterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[85]
+	mi := &file_assent_v1_assent_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8063,7 +8182,7 @@ func (x *GrowClusterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrowClusterResponse.ProtoReflect.Descriptor instead.
 func (*GrowClusterResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{85}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *GrowClusterResponse) GetShards() uint32 {
@@ -8102,7 +8221,7 @@ type GrowthChange struct {
 
 func (x *GrowthChange) Reset() {
 	*x = GrowthChange{}
-	mi := &file_assent_v1_assent_proto_msgTypes[86]
+	mi := &file_assent_v1_assent_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8114,7 +8233,7 @@ func (x *GrowthChange) String() string {
 func (*GrowthChange) ProtoMessage() {}
 
 func (x *GrowthChange) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[86]
+	mi := &file_assent_v1_assent_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8127,7 +8246,7 @@ func (x *GrowthChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrowthChange.ProtoReflect.Descriptor instead.
 func (*GrowthChange) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{86}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *GrowthChange) GetKind() string {
@@ -8164,7 +8283,7 @@ type TransferShardRequest struct {
 
 func (x *TransferShardRequest) Reset() {
 	*x = TransferShardRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[87]
+	mi := &file_assent_v1_assent_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8176,7 +8295,7 @@ func (x *TransferShardRequest) String() string {
 func (*TransferShardRequest) ProtoMessage() {}
 
 func (x *TransferShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[87]
+	mi := &file_assent_v1_assent_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8189,7 +8308,7 @@ func (x *TransferShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferShardRequest.ProtoReflect.Descriptor instead.
 func (*TransferShardRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{87}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *TransferShardRequest) GetShard() uint32 {
@@ -8215,7 +8334,7 @@ type ReleaseClusterRequest struct {
 
 func (x *ReleaseClusterRequest) Reset() {
 	*x = ReleaseClusterRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[88]
+	mi := &file_assent_v1_assent_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8227,7 +8346,7 @@ func (x *ReleaseClusterRequest) String() string {
 func (*ReleaseClusterRequest) ProtoMessage() {}
 
 func (x *ReleaseClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[88]
+	mi := &file_assent_v1_assent_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8240,7 +8359,7 @@ func (x *ReleaseClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseClusterRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseClusterRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{88}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{90}
 }
 
 // The nodes that form one coordinator.
@@ -8271,7 +8390,7 @@ type Cluster struct {
 
 func (x *Cluster) Reset() {
 	*x = Cluster{}
-	mi := &file_assent_v1_assent_proto_msgTypes[89]
+	mi := &file_assent_v1_assent_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8283,7 +8402,7 @@ func (x *Cluster) String() string {
 func (*Cluster) ProtoMessage() {}
 
 func (x *Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[89]
+	mi := &file_assent_v1_assent_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8296,7 +8415,7 @@ func (x *Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cluster.ProtoReflect.Descriptor instead.
 func (*Cluster) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{89}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *Cluster) GetCluster() string {
@@ -8397,7 +8516,7 @@ type ClusterNode struct {
 
 func (x *ClusterNode) Reset() {
 	*x = ClusterNode{}
-	mi := &file_assent_v1_assent_proto_msgTypes[90]
+	mi := &file_assent_v1_assent_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8409,7 +8528,7 @@ func (x *ClusterNode) String() string {
 func (*ClusterNode) ProtoMessage() {}
 
 func (x *ClusterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[90]
+	mi := &file_assent_v1_assent_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8422,7 +8541,7 @@ func (x *ClusterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterNode.ProtoReflect.Descriptor instead.
 func (*ClusterNode) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{90}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ClusterNode) GetId() string {
@@ -8530,7 +8649,7 @@ type ShardPlacement struct {
 
 func (x *ShardPlacement) Reset() {
 	*x = ShardPlacement{}
-	mi := &file_assent_v1_assent_proto_msgTypes[91]
+	mi := &file_assent_v1_assent_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8542,7 +8661,7 @@ func (x *ShardPlacement) String() string {
 func (*ShardPlacement) ProtoMessage() {}
 
 func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[91]
+	mi := &file_assent_v1_assent_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8555,7 +8674,7 @@ func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardPlacement.ProtoReflect.Descriptor instead.
 func (*ShardPlacement) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{91}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ShardPlacement) GetShard() uint32 {
@@ -8615,7 +8734,7 @@ type LaggingVoter struct {
 
 func (x *LaggingVoter) Reset() {
 	*x = LaggingVoter{}
-	mi := &file_assent_v1_assent_proto_msgTypes[92]
+	mi := &file_assent_v1_assent_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8627,7 +8746,7 @@ func (x *LaggingVoter) String() string {
 func (*LaggingVoter) ProtoMessage() {}
 
 func (x *LaggingVoter) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[92]
+	mi := &file_assent_v1_assent_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8640,7 +8759,7 @@ func (x *LaggingVoter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaggingVoter.ProtoReflect.Descriptor instead.
 func (*LaggingVoter) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{92}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *LaggingVoter) GetMember() string {
@@ -8677,7 +8796,7 @@ type ListAuditEntriesRequest struct {
 
 func (x *ListAuditEntriesRequest) Reset() {
 	*x = ListAuditEntriesRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[93]
+	mi := &file_assent_v1_assent_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8689,7 +8808,7 @@ func (x *ListAuditEntriesRequest) String() string {
 func (*ListAuditEntriesRequest) ProtoMessage() {}
 
 func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[93]
+	mi := &file_assent_v1_assent_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8702,7 +8821,7 @@ func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesRequest.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{93}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ListAuditEntriesRequest) GetPageSize() int32 {
@@ -8732,7 +8851,7 @@ type ListAuditEntriesResponse struct {
 
 func (x *ListAuditEntriesResponse) Reset() {
 	*x = ListAuditEntriesResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[94]
+	mi := &file_assent_v1_assent_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8744,7 +8863,7 @@ func (x *ListAuditEntriesResponse) String() string {
 func (*ListAuditEntriesResponse) ProtoMessage() {}
 
 func (x *ListAuditEntriesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[94]
+	mi := &file_assent_v1_assent_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8757,7 +8876,7 @@ func (x *ListAuditEntriesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesResponse.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{94}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ListAuditEntriesResponse) GetEntries() []*AuditEntry {
@@ -8804,7 +8923,7 @@ type AuditEntry struct {
 
 func (x *AuditEntry) Reset() {
 	*x = AuditEntry{}
-	mi := &file_assent_v1_assent_proto_msgTypes[95]
+	mi := &file_assent_v1_assent_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8816,7 +8935,7 @@ func (x *AuditEntry) String() string {
 func (*AuditEntry) ProtoMessage() {}
 
 func (x *AuditEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[95]
+	mi := &file_assent_v1_assent_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8829,7 +8948,7 @@ func (x *AuditEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEntry.ProtoReflect.Descriptor instead.
 func (*AuditEntry) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{95}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *AuditEntry) GetAt() *timestamppb.Timestamp {
@@ -8901,7 +9020,7 @@ type AuditChange struct {
 
 func (x *AuditChange) Reset() {
 	*x = AuditChange{}
-	mi := &file_assent_v1_assent_proto_msgTypes[96]
+	mi := &file_assent_v1_assent_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8913,7 +9032,7 @@ func (x *AuditChange) String() string {
 func (*AuditChange) ProtoMessage() {}
 
 func (x *AuditChange) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[96]
+	mi := &file_assent_v1_assent_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8926,7 +9045,7 @@ func (x *AuditChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditChange.ProtoReflect.Descriptor instead.
 func (*AuditChange) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{96}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *AuditChange) GetSubject() string {
@@ -8952,7 +9071,7 @@ type ListFindingsRequest struct {
 
 func (x *ListFindingsRequest) Reset() {
 	*x = ListFindingsRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[97]
+	mi := &file_assent_v1_assent_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8964,7 +9083,7 @@ func (x *ListFindingsRequest) String() string {
 func (*ListFindingsRequest) ProtoMessage() {}
 
 func (x *ListFindingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[97]
+	mi := &file_assent_v1_assent_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8977,7 +9096,7 @@ func (x *ListFindingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFindingsRequest.ProtoReflect.Descriptor instead.
 func (*ListFindingsRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{97}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{99}
 }
 
 // The cluster's problems, as one node sees them.
@@ -9003,7 +9122,7 @@ type ListFindingsResponse struct {
 
 func (x *ListFindingsResponse) Reset() {
 	*x = ListFindingsResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[98]
+	mi := &file_assent_v1_assent_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9015,7 +9134,7 @@ func (x *ListFindingsResponse) String() string {
 func (*ListFindingsResponse) ProtoMessage() {}
 
 func (x *ListFindingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[98]
+	mi := &file_assent_v1_assent_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9028,7 +9147,7 @@ func (x *ListFindingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFindingsResponse.ProtoReflect.Descriptor instead.
 func (*ListFindingsResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{98}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *ListFindingsResponse) GetStatus() string {
@@ -9106,7 +9225,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_assent_v1_assent_proto_msgTypes[99]
+	mi := &file_assent_v1_assent_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9118,7 +9237,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[99]
+	mi := &file_assent_v1_assent_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9131,7 +9250,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{99}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Finding) GetKind() string {
@@ -9233,7 +9352,7 @@ type Affected struct {
 
 func (x *Affected) Reset() {
 	*x = Affected{}
-	mi := &file_assent_v1_assent_proto_msgTypes[100]
+	mi := &file_assent_v1_assent_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9245,7 +9364,7 @@ func (x *Affected) String() string {
 func (*Affected) ProtoMessage() {}
 
 func (x *Affected) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[100]
+	mi := &file_assent_v1_assent_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9258,7 +9377,7 @@ func (x *Affected) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Affected.ProtoReflect.Descriptor instead.
 func (*Affected) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{100}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *Affected) GetCount() uint32 {
@@ -9305,7 +9424,7 @@ type WayOut struct {
 
 func (x *WayOut) Reset() {
 	*x = WayOut{}
-	mi := &file_assent_v1_assent_proto_msgTypes[101]
+	mi := &file_assent_v1_assent_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9317,7 +9436,7 @@ func (x *WayOut) String() string {
 func (*WayOut) ProtoMessage() {}
 
 func (x *WayOut) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[101]
+	mi := &file_assent_v1_assent_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9330,7 +9449,7 @@ func (x *WayOut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WayOut.ProtoReflect.Descriptor instead.
 func (*WayOut) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{101}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *WayOut) GetCase() string {
@@ -9988,7 +10107,14 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\banswered\x18\x03 \x01(\rR\banswered\x12\x14\n" +
 	"\x05error\x18\x04 \x01(\tR\x05error\"*\n" +
 	"\x14DeleteServiceRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"\x13\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"6\n" +
+	"\x18ListJointBranchesRequest\x12\x1a\n" +
+	"\bdatabase\x18\x01 \x01(\tR\bdatabase\"\x8b\x01\n" +
+	"\x19ListJointBranchesResponse\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1a\n" +
+	"\bcomplete\x18\x02 \x01(\bR\bcomplete\x12\"\n" +
+	"\ftransactions\x18\x03 \x03(\tR\ftransactions\x12\x14\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\"\x13\n" +
 	"\x11GetClusterRequest\"&\n" +
 	"\x10DrainNodeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"(\n" +
@@ -10228,14 +10354,16 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x11RepairReservation\x12#.assent.v1.RepairReservationRequest\x1a$.assent.v1.RepairReservationResponse\"9\x82\xd3\xe4\x93\x023:\x01*\"./v1/transactions/{id}/branches/{branch}:repair\x12t\n" +
 	"\vCheckOrphan\x12\x1d.assent.v1.CheckOrphanRequest\x1a\x1e.assent.v1.CheckOrphanResponse\"&\x82\xd3\xe4\x93\x02 :\x01*\"\x1b/v1/transactions/{id}/check\x12e\n" +
 	"\fListRecovery\x12\x1e.assent.v1.ListRecoveryRequest\x1a\x1f.assent.v1.ListRecoveryResponse\"\x14\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/recovery\x12s\n" +
-	"\rFinishOrphans\x12\x1f.assent.v1.FinishOrphansRequest\x1a\x18.assent.v1.RecoveryEntry\"'\x82\xd3\xe4\x93\x02!:\x01*\"\x1c/v1/transactions/{id}/finish2\xe6\t\n" +
+	"\rFinishOrphans\x12\x1f.assent.v1.FinishOrphansRequest\x1a\x18.assent.v1.RecoveryEntry\"'\x82\xd3\xe4\x93\x02!:\x01*\"\x1c/v1/transactions/{id}/finish2\xeb\n" +
+	"\n" +
 	"\x0fRegistryService\x12^\n" +
 	"\n" +
 	"PutService\x12\x1c.assent.v1.PutServiceRequest\x1a\x12.assent.v1.Service\"\x1e\x82\xd3\xe4\x93\x02\x18:\x01*\x1a\x13/v1/services/{name}\x12[\n" +
 	"\n" +
 	"GetService\x12\x1c.assent.v1.GetServiceRequest\x1a\x12.assent.v1.Service\"\x1b\x82\xd3\xe4\x93\x02\x15\x12\x13/v1/services/{name}\x12e\n" +
 	"\fListServices\x12\x1e.assent.v1.ListServicesRequest\x1a\x1f.assent.v1.ListServicesResponse\"\x14\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/services\x12a\n" +
-	"\rDeleteService\x12\x1f.assent.v1.DeleteServiceRequest\x1a\x12.assent.v1.Service\"\x1b\x82\xd3\xe4\x93\x02\x15*\x13/v1/services/{name}\x12n\n" +
+	"\rDeleteService\x12\x1f.assent.v1.DeleteServiceRequest\x1a\x12.assent.v1.Service\"\x1b\x82\xd3\xe4\x93\x02\x15*\x13/v1/services/{name}\x12\x82\x01\n" +
+	"\x11ListJointBranches\x12#.assent.v1.ListJointBranchesRequest\x1a$.assent.v1.ListJointBranchesResponse\"\"\x82\xd3\xe4\x93\x02\x1c:\x01*\"\x17/v1/joint-branches:list\x12n\n" +
 	"\vWakeService\x12\x1d.assent.v1.WakeServiceRequest\x1a\x1e.assent.v1.WakeServiceResponse\" \x82\xd3\xe4\x93\x02\x1a\"\x18/v1/services/{name}:wake\x12\x8a\x01\n" +
 	"\rRenewInstance\x12\x1f.assent.v1.RenewInstanceRequest\x1a .assent.v1.RenewInstanceResponse\"6\x82\xd3\xe4\x93\x020\"./v1/services/{name}/instances/{instance}:renew\x12x\n" +
 	"\x0eRemoveInstance\x12 .assent.v1.RemoveInstanceRequest\x1a\x12.assent.v1.Service\"0\x82\xd3\xe4\x93\x02**(/v1/services/{name}/instances/{instance}\x12p\n" +
@@ -10270,7 +10398,7 @@ func file_assent_v1_assent_proto_rawDescGZIP() []byte {
 }
 
 var file_assent_v1_assent_proto_enumTypes = make([]protoimpl.EnumInfo, 14)
-var file_assent_v1_assent_proto_msgTypes = make([]protoimpl.MessageInfo, 113)
+var file_assent_v1_assent_proto_msgTypes = make([]protoimpl.MessageInfo, 115)
 var file_assent_v1_assent_proto_goTypes = []any{
 	(When)(0),                           // 0: assent.v1.When
 	(LockMode)(0),                       // 1: assent.v1.LockMode
@@ -10365,64 +10493,66 @@ var file_assent_v1_assent_proto_goTypes = []any{
 	(*WakeServiceRequest)(nil),          // 90: assent.v1.WakeServiceRequest
 	(*WakeServiceResponse)(nil),         // 91: assent.v1.WakeServiceResponse
 	(*DeleteServiceRequest)(nil),        // 92: assent.v1.DeleteServiceRequest
-	(*GetClusterRequest)(nil),           // 93: assent.v1.GetClusterRequest
-	(*DrainNodeRequest)(nil),            // 94: assent.v1.DrainNodeRequest
-	(*UndrainNodeRequest)(nil),          // 95: assent.v1.UndrainNodeRequest
-	(*RemoveNodeRequest)(nil),           // 96: assent.v1.RemoveNodeRequest
-	(*SetReplicasRequest)(nil),          // 97: assent.v1.SetReplicasRequest
-	(*GrowClusterRequest)(nil),          // 98: assent.v1.GrowClusterRequest
-	(*GrowClusterResponse)(nil),         // 99: assent.v1.GrowClusterResponse
-	(*GrowthChange)(nil),                // 100: assent.v1.GrowthChange
-	(*TransferShardRequest)(nil),        // 101: assent.v1.TransferShardRequest
-	(*ReleaseClusterRequest)(nil),       // 102: assent.v1.ReleaseClusterRequest
-	(*Cluster)(nil),                     // 103: assent.v1.Cluster
-	(*ClusterNode)(nil),                 // 104: assent.v1.ClusterNode
-	(*ShardPlacement)(nil),              // 105: assent.v1.ShardPlacement
-	(*LaggingVoter)(nil),                // 106: assent.v1.LaggingVoter
-	(*ListAuditEntriesRequest)(nil),     // 107: assent.v1.ListAuditEntriesRequest
-	(*ListAuditEntriesResponse)(nil),    // 108: assent.v1.ListAuditEntriesResponse
-	(*AuditEntry)(nil),                  // 109: assent.v1.AuditEntry
-	(*AuditChange)(nil),                 // 110: assent.v1.AuditChange
-	(*ListFindingsRequest)(nil),         // 111: assent.v1.ListFindingsRequest
-	(*ListFindingsResponse)(nil),        // 112: assent.v1.ListFindingsResponse
-	(*Finding)(nil),                     // 113: assent.v1.Finding
-	(*Affected)(nil),                    // 114: assent.v1.Affected
-	(*WayOut)(nil),                      // 115: assent.v1.WayOut
-	nil,                                 // 116: assent.v1.SubmitTransactionRequest.LabelsEntry
-	nil,                                 // 117: assent.v1.BeginTransactionRequest.LabelsEntry
-	nil,                                 // 118: assent.v1.Transaction.LabelsEntry
-	nil,                                 // 119: assent.v1.Transaction.LockPartitionsEntry
-	nil,                                 // 120: assent.v1.Transaction.LockPartitionDepthsEntry
-	nil,                                 // 121: assent.v1.PutServiceRequest.ActionsEntry
-	nil,                                 // 122: assent.v1.PutServiceRequest.OperationsEntry
-	nil,                                 // 123: assent.v1.Declaration.ParamsEntry
-	nil,                                 // 124: assent.v1.Action.ParamsEntry
-	nil,                                 // 125: assent.v1.Service.ActionsEntry
-	nil,                                 // 126: assent.v1.Service.OperationsEntry
-	(*durationpb.Duration)(nil),         // 127: google.protobuf.Duration
-	(*structpb.ListValue)(nil),          // 128: google.protobuf.ListValue
-	(*timestamppb.Timestamp)(nil),       // 129: google.protobuf.Timestamp
-	(*structpb.Struct)(nil),             // 130: google.protobuf.Struct
+	(*ListJointBranchesRequest)(nil),    // 93: assent.v1.ListJointBranchesRequest
+	(*ListJointBranchesResponse)(nil),   // 94: assent.v1.ListJointBranchesResponse
+	(*GetClusterRequest)(nil),           // 95: assent.v1.GetClusterRequest
+	(*DrainNodeRequest)(nil),            // 96: assent.v1.DrainNodeRequest
+	(*UndrainNodeRequest)(nil),          // 97: assent.v1.UndrainNodeRequest
+	(*RemoveNodeRequest)(nil),           // 98: assent.v1.RemoveNodeRequest
+	(*SetReplicasRequest)(nil),          // 99: assent.v1.SetReplicasRequest
+	(*GrowClusterRequest)(nil),          // 100: assent.v1.GrowClusterRequest
+	(*GrowClusterResponse)(nil),         // 101: assent.v1.GrowClusterResponse
+	(*GrowthChange)(nil),                // 102: assent.v1.GrowthChange
+	(*TransferShardRequest)(nil),        // 103: assent.v1.TransferShardRequest
+	(*ReleaseClusterRequest)(nil),       // 104: assent.v1.ReleaseClusterRequest
+	(*Cluster)(nil),                     // 105: assent.v1.Cluster
+	(*ClusterNode)(nil),                 // 106: assent.v1.ClusterNode
+	(*ShardPlacement)(nil),              // 107: assent.v1.ShardPlacement
+	(*LaggingVoter)(nil),                // 108: assent.v1.LaggingVoter
+	(*ListAuditEntriesRequest)(nil),     // 109: assent.v1.ListAuditEntriesRequest
+	(*ListAuditEntriesResponse)(nil),    // 110: assent.v1.ListAuditEntriesResponse
+	(*AuditEntry)(nil),                  // 111: assent.v1.AuditEntry
+	(*AuditChange)(nil),                 // 112: assent.v1.AuditChange
+	(*ListFindingsRequest)(nil),         // 113: assent.v1.ListFindingsRequest
+	(*ListFindingsResponse)(nil),        // 114: assent.v1.ListFindingsResponse
+	(*Finding)(nil),                     // 115: assent.v1.Finding
+	(*Affected)(nil),                    // 116: assent.v1.Affected
+	(*WayOut)(nil),                      // 117: assent.v1.WayOut
+	nil,                                 // 118: assent.v1.SubmitTransactionRequest.LabelsEntry
+	nil,                                 // 119: assent.v1.BeginTransactionRequest.LabelsEntry
+	nil,                                 // 120: assent.v1.Transaction.LabelsEntry
+	nil,                                 // 121: assent.v1.Transaction.LockPartitionsEntry
+	nil,                                 // 122: assent.v1.Transaction.LockPartitionDepthsEntry
+	nil,                                 // 123: assent.v1.PutServiceRequest.ActionsEntry
+	nil,                                 // 124: assent.v1.PutServiceRequest.OperationsEntry
+	nil,                                 // 125: assent.v1.Declaration.ParamsEntry
+	nil,                                 // 126: assent.v1.Action.ParamsEntry
+	nil,                                 // 127: assent.v1.Service.ActionsEntry
+	nil,                                 // 128: assent.v1.Service.OperationsEntry
+	(*durationpb.Duration)(nil),         // 129: google.protobuf.Duration
+	(*structpb.ListValue)(nil),          // 130: google.protobuf.ListValue
+	(*timestamppb.Timestamp)(nil),       // 131: google.protobuf.Timestamp
+	(*structpb.Struct)(nil),             // 132: google.protobuf.Struct
 }
 var file_assent_v1_assent_proto_depIdxs = []int32{
 	35,  // 0: assent.v1.SubmitTransactionRequest.operations:type_name -> assent.v1.Operation
-	127, // 1: assent.v1.SubmitTransactionRequest.timeout:type_name -> google.protobuf.Duration
+	129, // 1: assent.v1.SubmitTransactionRequest.timeout:type_name -> google.protobuf.Duration
 	2,   // 2: assent.v1.SubmitTransactionRequest.wait:type_name -> assent.v1.WaitMode
-	116, // 3: assent.v1.SubmitTransactionRequest.labels:type_name -> assent.v1.SubmitTransactionRequest.LabelsEntry
+	118, // 3: assent.v1.SubmitTransactionRequest.labels:type_name -> assent.v1.SubmitTransactionRequest.LabelsEntry
 	15,  // 4: assent.v1.SubmitTransactionRequest.decided_by:type_name -> assent.v1.DecidedBy
-	127, // 5: assent.v1.SubmitTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
+	129, // 5: assent.v1.SubmitTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
 	36,  // 6: assent.v1.DecidedBy.locks:type_name -> assent.v1.Lock
-	127, // 7: assent.v1.BeginTransactionRequest.timeout:type_name -> google.protobuf.Duration
-	127, // 8: assent.v1.BeginTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
+	129, // 7: assent.v1.BeginTransactionRequest.timeout:type_name -> google.protobuf.Duration
+	129, // 8: assent.v1.BeginTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
 	18,  // 9: assent.v1.BeginTransactionRequest.check:type_name -> assent.v1.Check
-	117, // 10: assent.v1.BeginTransactionRequest.labels:type_name -> assent.v1.BeginTransactionRequest.LabelsEntry
+	119, // 10: assent.v1.BeginTransactionRequest.labels:type_name -> assent.v1.BeginTransactionRequest.LabelsEntry
 	20,  // 11: assent.v1.BeginTransactionRequest.operations:type_name -> assent.v1.StepOperation
 	20,  // 12: assent.v1.EnlistOperationsRequest.operations:type_name -> assent.v1.StepOperation
 	21,  // 13: assent.v1.EnlistOperationsRequest.locks:type_name -> assent.v1.ServiceLock
 	36,  // 14: assent.v1.StepOperation.locks:type_name -> assent.v1.Lock
 	0,   // 15: assent.v1.StepOperation.when:type_name -> assent.v1.When
-	128, // 16: assent.v1.StepOperation.after:type_name -> google.protobuf.ListValue
-	127, // 17: assent.v1.StepOperation.delay:type_name -> google.protobuf.Duration
+	130, // 16: assent.v1.StepOperation.after:type_name -> google.protobuf.ListValue
+	129, // 17: assent.v1.StepOperation.delay:type_name -> google.protobuf.Duration
 	1,   // 18: assent.v1.ServiceLock.mode:type_name -> assent.v1.LockMode
 	65,  // 19: assent.v1.EnlistOperationsResponse.transaction:type_name -> assent.v1.Transaction
 	21,  // 20: assent.v1.AcquireLocksRequest.locks:type_name -> assent.v1.ServiceLock
@@ -10430,39 +10560,39 @@ var file_assent_v1_assent_proto_depIdxs = []int32{
 	29,  // 22: assent.v1.ListLocksResponse.locks:type_name -> assent.v1.LockInfo
 	30,  // 23: assent.v1.LockInfo.holders:type_name -> assent.v1.LockOwner
 	30,  // 24: assent.v1.LockInfo.waiters:type_name -> assent.v1.LockOwner
-	129, // 25: assent.v1.LockOwner.age:type_name -> google.protobuf.Timestamp
-	129, // 26: assent.v1.LockOwner.since:type_name -> google.protobuf.Timestamp
+	131, // 25: assent.v1.LockOwner.age:type_name -> google.protobuf.Timestamp
+	131, // 26: assent.v1.LockOwner.since:type_name -> google.protobuf.Timestamp
 	33,  // 27: assent.v1.ListDeadlocksResponse.deadlocks:type_name -> assent.v1.Deadlock
-	129, // 28: assent.v1.Deadlock.at:type_name -> google.protobuf.Timestamp
+	131, // 28: assent.v1.Deadlock.at:type_name -> google.protobuf.Timestamp
 	34,  // 29: assent.v1.Deadlock.cycle:type_name -> assent.v1.DeadlockWait
 	36,  // 30: assent.v1.Operation.locks:type_name -> assent.v1.Lock
 	0,   // 31: assent.v1.Operation.when:type_name -> assent.v1.When
-	128, // 32: assent.v1.Operation.after:type_name -> google.protobuf.ListValue
-	127, // 33: assent.v1.Operation.delay:type_name -> google.protobuf.Duration
+	130, // 32: assent.v1.Operation.after:type_name -> google.protobuf.ListValue
+	129, // 33: assent.v1.Operation.delay:type_name -> google.protobuf.Duration
 	1,   // 34: assent.v1.Lock.mode:type_name -> assent.v1.LockMode
 	3,   // 35: assent.v1.KeyOutcome.state:type_name -> assent.v1.KeyState
 	65,  // 36: assent.v1.KeyOutcome.transaction:type_name -> assent.v1.Transaction
-	129, // 37: assent.v1.KeyOutcome.known_since:type_name -> google.protobuf.Timestamp
-	127, // 38: assent.v1.ListTransactionsRequest.older_than:type_name -> google.protobuf.Duration
+	131, // 37: assent.v1.KeyOutcome.known_since:type_name -> google.protobuf.Timestamp
+	129, // 38: assent.v1.ListTransactionsRequest.older_than:type_name -> google.protobuf.Duration
 	65,  // 39: assent.v1.ListTransactionsResponse.transactions:type_name -> assent.v1.Transaction
 	42,  // 40: assent.v1.ListTransactionsResponse.history:type_name -> assent.v1.HistoryCoverage
-	129, // 41: assent.v1.HistoryCoverage.complete_since:type_name -> google.protobuf.Timestamp
+	131, // 41: assent.v1.HistoryCoverage.complete_since:type_name -> google.protobuf.Timestamp
 	43,  // 42: assent.v1.HistoryCoverage.gaps:type_name -> assent.v1.HistoryGap
-	129, // 43: assent.v1.HistoryGap.from:type_name -> google.protobuf.Timestamp
-	129, // 44: assent.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
+	131, // 43: assent.v1.HistoryGap.from:type_name -> google.protobuf.Timestamp
+	131, // 44: assent.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
 	65,  // 45: assent.v1.ExportHistoryResponse.transactions:type_name -> assent.v1.Transaction
 	43,  // 46: assent.v1.ExportHistoryResponse.skipped:type_name -> assent.v1.HistoryGap
 	42,  // 47: assent.v1.ExportHistoryResponse.history:type_name -> assent.v1.HistoryCoverage
 	49,  // 48: assent.v1.HistoryStatus.nodes:type_name -> assent.v1.NodeHistory
 	4,   // 49: assent.v1.NodeHistory.state:type_name -> assent.v1.HistoryState
-	127, // 50: assent.v1.NodeHistory.max_age:type_name -> google.protobuf.Duration
-	129, // 51: assent.v1.NodeHistory.oldest_at:type_name -> google.protobuf.Timestamp
-	129, // 52: assent.v1.NodeHistory.trimmed_at:type_name -> google.protobuf.Timestamp
-	129, // 53: assent.v1.NodeHistory.complete_since:type_name -> google.protobuf.Timestamp
+	129, // 50: assent.v1.NodeHistory.max_age:type_name -> google.protobuf.Duration
+	131, // 51: assent.v1.NodeHistory.oldest_at:type_name -> google.protobuf.Timestamp
+	131, // 52: assent.v1.NodeHistory.trimmed_at:type_name -> google.protobuf.Timestamp
+	131, // 53: assent.v1.NodeHistory.complete_since:type_name -> google.protobuf.Timestamp
 	43,  // 54: assent.v1.NodeHistory.gaps:type_name -> assent.v1.HistoryGap
-	129, // 55: assent.v1.NodeHistory.keys_known_since:type_name -> google.protobuf.Timestamp
-	127, // 56: assent.v1.NodeHistory.key_period:type_name -> google.protobuf.Duration
-	129, // 57: assent.v1.NodeHistory.keys_rejected_until:type_name -> google.protobuf.Timestamp
+	131, // 55: assent.v1.NodeHistory.keys_known_since:type_name -> google.protobuf.Timestamp
+	129, // 56: assent.v1.NodeHistory.key_period:type_name -> google.protobuf.Duration
+	131, // 57: assent.v1.NodeHistory.keys_rejected_until:type_name -> google.protobuf.Timestamp
 	5,   // 58: assent.v1.ResolveTransactionRequest.after_commit:type_name -> assent.v1.AfterCommit
 	9,   // 59: assent.v1.SettleBranchRequest.outcome:type_name -> assent.v1.Outcome
 	65,  // 60: assent.v1.RepairReservationResponse.transaction:type_name -> assent.v1.Transaction
@@ -10473,85 +10603,85 @@ var file_assent_v1_assent_proto_depIdxs = []int32{
 	6,   // 65: assent.v1.Transaction.state:type_name -> assent.v1.TransactionState
 	66,  // 66: assent.v1.Transaction.abort:type_name -> assent.v1.Abort
 	67,  // 67: assent.v1.Transaction.branches:type_name -> assent.v1.Branch
-	127, // 68: assent.v1.Transaction.timeout:type_name -> google.protobuf.Duration
+	129, // 68: assent.v1.Transaction.timeout:type_name -> google.protobuf.Duration
 	69,  // 69: assent.v1.Transaction.waits_for:type_name -> assent.v1.LockWait
-	129, // 70: assent.v1.Transaction.began_at:type_name -> google.protobuf.Timestamp
-	129, // 71: assent.v1.Transaction.granted_at:type_name -> google.protobuf.Timestamp
-	129, // 72: assent.v1.Transaction.decided_at:type_name -> google.protobuf.Timestamp
-	129, // 73: assent.v1.Transaction.ended_at:type_name -> google.protobuf.Timestamp
-	127, // 74: assent.v1.Transaction.idle_timeout:type_name -> google.protobuf.Duration
-	129, // 75: assent.v1.Transaction.age:type_name -> google.protobuf.Timestamp
-	118, // 76: assent.v1.Transaction.labels:type_name -> assent.v1.Transaction.LabelsEntry
+	131, // 70: assent.v1.Transaction.began_at:type_name -> google.protobuf.Timestamp
+	131, // 71: assent.v1.Transaction.granted_at:type_name -> google.protobuf.Timestamp
+	131, // 72: assent.v1.Transaction.decided_at:type_name -> google.protobuf.Timestamp
+	131, // 73: assent.v1.Transaction.ended_at:type_name -> google.protobuf.Timestamp
+	129, // 74: assent.v1.Transaction.idle_timeout:type_name -> google.protobuf.Duration
+	131, // 75: assent.v1.Transaction.age:type_name -> google.protobuf.Timestamp
+	120, // 76: assent.v1.Transaction.labels:type_name -> assent.v1.Transaction.LabelsEntry
 	21,  // 77: assent.v1.Transaction.keys:type_name -> assent.v1.ServiceLock
-	119, // 78: assent.v1.Transaction.lock_partitions:type_name -> assent.v1.Transaction.LockPartitionsEntry
-	129, // 79: assent.v1.Transaction.ready_at:type_name -> google.protobuf.Timestamp
+	121, // 78: assent.v1.Transaction.lock_partitions:type_name -> assent.v1.Transaction.LockPartitionsEntry
+	131, // 79: assent.v1.Transaction.ready_at:type_name -> google.protobuf.Timestamp
 	16,  // 80: assent.v1.Transaction.mark:type_name -> assent.v1.Mark
-	120, // 81: assent.v1.Transaction.lock_partition_depths:type_name -> assent.v1.Transaction.LockPartitionDepthsEntry
+	122, // 81: assent.v1.Transaction.lock_partition_depths:type_name -> assent.v1.Transaction.LockPartitionDepthsEntry
 	7,   // 82: assent.v1.Branch.state:type_name -> assent.v1.BranchState
 	8,   // 83: assent.v1.Branch.vote:type_name -> assent.v1.Vote
 	9,   // 84: assent.v1.Branch.hazard:type_name -> assent.v1.Outcome
-	129, // 85: assent.v1.Branch.retry_at:type_name -> google.protobuf.Timestamp
+	131, // 85: assent.v1.Branch.retry_at:type_name -> google.protobuf.Timestamp
 	68,  // 86: assent.v1.Branch.settlement:type_name -> assent.v1.Settlement
 	0,   // 87: assent.v1.Branch.when:type_name -> assent.v1.When
-	129, // 88: assent.v1.Branch.failing_since:type_name -> google.protobuf.Timestamp
+	131, // 88: assent.v1.Branch.failing_since:type_name -> google.protobuf.Timestamp
 	9,   // 89: assent.v1.Settlement.outcome:type_name -> assent.v1.Outcome
-	129, // 90: assent.v1.Settlement.at:type_name -> google.protobuf.Timestamp
+	131, // 90: assent.v1.Settlement.at:type_name -> google.protobuf.Timestamp
 	73,  // 91: assent.v1.PutServiceRequest.http:type_name -> assent.v1.HttpEndpoints
 	10,  // 92: assent.v1.PutServiceRequest.capabilities:type_name -> assent.v1.Capability
 	11,  // 93: assent.v1.PutServiceRequest.isolation:type_name -> assent.v1.Isolation
 	74,  // 94: assent.v1.PutServiceRequest.limits:type_name -> assent.v1.ServiceLimits
-	121, // 95: assent.v1.PutServiceRequest.actions:type_name -> assent.v1.PutServiceRequest.ActionsEntry
-	122, // 96: assent.v1.PutServiceRequest.operations:type_name -> assent.v1.PutServiceRequest.OperationsEntry
-	123, // 97: assent.v1.Declaration.params:type_name -> assent.v1.Declaration.ParamsEntry
+	123, // 95: assent.v1.PutServiceRequest.actions:type_name -> assent.v1.PutServiceRequest.ActionsEntry
+	124, // 96: assent.v1.PutServiceRequest.operations:type_name -> assent.v1.PutServiceRequest.OperationsEntry
+	125, // 97: assent.v1.Declaration.params:type_name -> assent.v1.Declaration.ParamsEntry
 	36,  // 98: assent.v1.Declaration.locks:type_name -> assent.v1.Lock
-	127, // 99: assent.v1.Action.timeout:type_name -> google.protobuf.Duration
-	124, // 100: assent.v1.Action.params:type_name -> assent.v1.Action.ParamsEntry
+	129, // 99: assent.v1.Action.timeout:type_name -> google.protobuf.Duration
+	126, // 100: assent.v1.Action.params:type_name -> assent.v1.Action.ParamsEntry
 	36,  // 101: assent.v1.Action.locks:type_name -> assent.v1.Lock
-	130, // 102: assent.v1.Action.done_bodies:type_name -> google.protobuf.Struct
-	130, // 103: assent.v1.Action.refused_bodies:type_name -> google.protobuf.Struct
-	130, // 104: assent.v1.Action.undone_bodies:type_name -> google.protobuf.Struct
-	130, // 105: assent.v1.Action.undo_request:type_name -> google.protobuf.Struct
-	127, // 106: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
-	127, // 107: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
+	132, // 102: assent.v1.Action.done_bodies:type_name -> google.protobuf.Struct
+	132, // 103: assent.v1.Action.refused_bodies:type_name -> google.protobuf.Struct
+	132, // 104: assent.v1.Action.undone_bodies:type_name -> google.protobuf.Struct
+	132, // 105: assent.v1.Action.undo_request:type_name -> google.protobuf.Struct
+	129, // 106: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
+	129, // 107: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
 	73,  // 108: assent.v1.Service.http:type_name -> assent.v1.HttpEndpoints
 	10,  // 109: assent.v1.Service.capabilities:type_name -> assent.v1.Capability
 	11,  // 110: assent.v1.Service.isolation:type_name -> assent.v1.Isolation
 	74,  // 111: assent.v1.Service.limits:type_name -> assent.v1.ServiceLimits
 	12,  // 112: assent.v1.Service.state:type_name -> assent.v1.ServiceState
-	129, // 113: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
-	129, // 114: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
+	131, // 113: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
+	131, // 114: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
 	86,  // 115: assent.v1.Service.health:type_name -> assent.v1.ServiceHealth
-	125, // 116: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
+	127, // 116: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
 	76,  // 117: assent.v1.Service.instances:type_name -> assent.v1.Instance
-	126, // 118: assent.v1.Service.operations:type_name -> assent.v1.Service.OperationsEntry
-	129, // 119: assent.v1.Instance.updated_at:type_name -> google.protobuf.Timestamp
-	129, // 120: assent.v1.Instance.renewed_at:type_name -> google.protobuf.Timestamp
+	128, // 118: assent.v1.Service.operations:type_name -> assent.v1.Service.OperationsEntry
+	131, // 119: assent.v1.Instance.updated_at:type_name -> google.protobuf.Timestamp
+	131, // 120: assent.v1.Instance.renewed_at:type_name -> google.protobuf.Timestamp
 	77,  // 121: assent.v1.Instance.health:type_name -> assent.v1.InstanceHealth
-	129, // 122: assent.v1.InstanceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	127, // 123: assent.v1.RenewInstanceResponse.renew_after:type_name -> google.protobuf.Duration
+	131, // 122: assent.v1.InstanceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	129, // 123: assent.v1.RenewInstanceResponse.renew_after:type_name -> google.protobuf.Duration
 	65,  // 124: assent.v1.LostCommits.transactions:type_name -> assent.v1.Transaction
-	129, // 125: assent.v1.LostCommits.compared_at:type_name -> google.protobuf.Timestamp
-	129, // 126: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
-	129, // 127: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	129, // 128: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
-	129, // 129: assent.v1.ServiceHealth.messages_failing_since:type_name -> google.protobuf.Timestamp
+	131, // 125: assent.v1.LostCommits.compared_at:type_name -> google.protobuf.Timestamp
+	131, // 126: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
+	131, // 127: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	131, // 128: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
+	131, // 129: assent.v1.ServiceHealth.messages_failing_since:type_name -> google.protobuf.Timestamp
 	75,  // 130: assent.v1.ListServicesResponse.services:type_name -> assent.v1.Service
 	75,  // 131: assent.v1.WakeServiceResponse.service:type_name -> assent.v1.Service
-	100, // 132: assent.v1.GrowClusterResponse.changes:type_name -> assent.v1.GrowthChange
-	104, // 133: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
-	105, // 134: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
+	102, // 132: assent.v1.GrowClusterResponse.changes:type_name -> assent.v1.GrowthChange
+	106, // 133: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
+	107, // 134: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
 	13,  // 135: assent.v1.ClusterNode.state:type_name -> assent.v1.NodeState
-	106, // 136: assent.v1.ShardPlacement.lagging:type_name -> assent.v1.LaggingVoter
-	109, // 137: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
-	129, // 138: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
-	110, // 139: assent.v1.AuditEntry.changes:type_name -> assent.v1.AuditChange
-	129, // 140: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
-	113, // 141: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
-	127, // 142: assent.v1.ListFindingsResponse.keys_kept_for:type_name -> google.protobuf.Duration
-	129, // 143: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
-	114, // 144: assent.v1.Finding.affected:type_name -> assent.v1.Affected
-	129, // 145: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
-	115, // 146: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
+	108, // 136: assent.v1.ShardPlacement.lagging:type_name -> assent.v1.LaggingVoter
+	111, // 137: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
+	131, // 138: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
+	112, // 139: assent.v1.AuditEntry.changes:type_name -> assent.v1.AuditChange
+	131, // 140: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
+	115, // 141: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
+	129, // 142: assent.v1.ListFindingsResponse.keys_kept_for:type_name -> google.protobuf.Duration
+	131, // 143: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
+	116, // 144: assent.v1.Finding.affected:type_name -> assent.v1.Affected
+	131, // 145: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
+	117, // 146: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
 	72,  // 147: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
 	71,  // 148: assent.v1.PutServiceRequest.OperationsEntry.value:type_name -> assent.v1.Declaration
 	72,  // 149: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
@@ -10584,70 +10714,72 @@ var file_assent_v1_assent_proto_depIdxs = []int32{
 	87,  // 176: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
 	88,  // 177: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
 	92,  // 178: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
-	90,  // 179: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
-	78,  // 180: assent.v1.RegistryService.RenewInstance:input_type -> assent.v1.RenewInstanceRequest
-	85,  // 181: assent.v1.RegistryService.RemoveInstance:input_type -> assent.v1.RemoveInstanceRequest
-	80,  // 182: assent.v1.RegistryService.AcceptBroker:input_type -> assent.v1.AcceptBrokerRequest
-	81,  // 183: assent.v1.RegistryService.VerifyService:input_type -> assent.v1.VerifyServiceRequest
-	82,  // 184: assent.v1.RegistryService.ListLostCommits:input_type -> assent.v1.ListLostCommitsRequest
-	83,  // 185: assent.v1.RegistryService.ResolveLostCommits:input_type -> assent.v1.ResolveLostCommitsRequest
-	93,  // 186: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
-	94,  // 187: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
-	95,  // 188: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
-	96,  // 189: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
-	97,  // 190: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
-	98,  // 191: assent.v1.ClusterService.GrowCluster:input_type -> assent.v1.GrowClusterRequest
-	101, // 192: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
-	102, // 193: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
-	107, // 194: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
-	111, // 195: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
-	65,  // 196: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
-	65,  // 197: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
-	22,  // 198: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
-	65,  // 199: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
-	65,  // 200: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
-	65,  // 201: assent.v1.TransactionService.OrderTransaction:output_type -> assent.v1.Transaction
-	65,  // 202: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
-	28,  // 203: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
-	32,  // 204: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
-	65,  // 205: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
-	39,  // 206: assent.v1.TransactionService.GetKeyOutcome:output_type -> assent.v1.KeyOutcome
-	41,  // 207: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
-	45,  // 208: assent.v1.TransactionService.ExportHistory:output_type -> assent.v1.ExportHistoryResponse
-	48,  // 209: assent.v1.TransactionService.GetHistoryStatus:output_type -> assent.v1.HistoryStatus
-	48,  // 210: assent.v1.TransactionService.AcceptHistoryLoss:output_type -> assent.v1.HistoryStatus
-	65,  // 211: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
-	65,  // 212: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
-	65,  // 213: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
-	64,  // 214: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
-	64,  // 215: assent.v1.TransactionService.RepublishMessage:output_type -> assent.v1.RetryBranchResponse
-	56,  // 216: assent.v1.TransactionService.RepairReservation:output_type -> assent.v1.RepairReservationResponse
-	58,  // 217: assent.v1.TransactionService.CheckOrphan:output_type -> assent.v1.CheckOrphanResponse
-	60,  // 218: assent.v1.TransactionService.ListRecovery:output_type -> assent.v1.ListRecoveryResponse
-	61,  // 219: assent.v1.TransactionService.FinishOrphans:output_type -> assent.v1.RecoveryEntry
-	75,  // 220: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
-	75,  // 221: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
-	89,  // 222: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
-	75,  // 223: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
-	91,  // 224: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
-	79,  // 225: assent.v1.RegistryService.RenewInstance:output_type -> assent.v1.RenewInstanceResponse
-	75,  // 226: assent.v1.RegistryService.RemoveInstance:output_type -> assent.v1.Service
-	75,  // 227: assent.v1.RegistryService.AcceptBroker:output_type -> assent.v1.Service
-	84,  // 228: assent.v1.RegistryService.VerifyService:output_type -> assent.v1.LostCommits
-	84,  // 229: assent.v1.RegistryService.ListLostCommits:output_type -> assent.v1.LostCommits
-	84,  // 230: assent.v1.RegistryService.ResolveLostCommits:output_type -> assent.v1.LostCommits
-	103, // 231: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
-	103, // 232: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
-	103, // 233: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
-	103, // 234: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
-	103, // 235: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
-	99,  // 236: assent.v1.ClusterService.GrowCluster:output_type -> assent.v1.GrowClusterResponse
-	103, // 237: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
-	103, // 238: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
-	108, // 239: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
-	112, // 240: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
-	196, // [196:241] is the sub-list for method output_type
-	151, // [151:196] is the sub-list for method input_type
+	93,  // 179: assent.v1.RegistryService.ListJointBranches:input_type -> assent.v1.ListJointBranchesRequest
+	90,  // 180: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
+	78,  // 181: assent.v1.RegistryService.RenewInstance:input_type -> assent.v1.RenewInstanceRequest
+	85,  // 182: assent.v1.RegistryService.RemoveInstance:input_type -> assent.v1.RemoveInstanceRequest
+	80,  // 183: assent.v1.RegistryService.AcceptBroker:input_type -> assent.v1.AcceptBrokerRequest
+	81,  // 184: assent.v1.RegistryService.VerifyService:input_type -> assent.v1.VerifyServiceRequest
+	82,  // 185: assent.v1.RegistryService.ListLostCommits:input_type -> assent.v1.ListLostCommitsRequest
+	83,  // 186: assent.v1.RegistryService.ResolveLostCommits:input_type -> assent.v1.ResolveLostCommitsRequest
+	95,  // 187: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
+	96,  // 188: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
+	97,  // 189: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
+	98,  // 190: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
+	99,  // 191: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
+	100, // 192: assent.v1.ClusterService.GrowCluster:input_type -> assent.v1.GrowClusterRequest
+	103, // 193: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
+	104, // 194: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
+	109, // 195: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
+	113, // 196: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
+	65,  // 197: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
+	65,  // 198: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
+	22,  // 199: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
+	65,  // 200: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
+	65,  // 201: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
+	65,  // 202: assent.v1.TransactionService.OrderTransaction:output_type -> assent.v1.Transaction
+	65,  // 203: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
+	28,  // 204: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
+	32,  // 205: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
+	65,  // 206: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
+	39,  // 207: assent.v1.TransactionService.GetKeyOutcome:output_type -> assent.v1.KeyOutcome
+	41,  // 208: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
+	45,  // 209: assent.v1.TransactionService.ExportHistory:output_type -> assent.v1.ExportHistoryResponse
+	48,  // 210: assent.v1.TransactionService.GetHistoryStatus:output_type -> assent.v1.HistoryStatus
+	48,  // 211: assent.v1.TransactionService.AcceptHistoryLoss:output_type -> assent.v1.HistoryStatus
+	65,  // 212: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
+	65,  // 213: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
+	65,  // 214: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
+	64,  // 215: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
+	64,  // 216: assent.v1.TransactionService.RepublishMessage:output_type -> assent.v1.RetryBranchResponse
+	56,  // 217: assent.v1.TransactionService.RepairReservation:output_type -> assent.v1.RepairReservationResponse
+	58,  // 218: assent.v1.TransactionService.CheckOrphan:output_type -> assent.v1.CheckOrphanResponse
+	60,  // 219: assent.v1.TransactionService.ListRecovery:output_type -> assent.v1.ListRecoveryResponse
+	61,  // 220: assent.v1.TransactionService.FinishOrphans:output_type -> assent.v1.RecoveryEntry
+	75,  // 221: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
+	75,  // 222: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
+	89,  // 223: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
+	75,  // 224: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
+	94,  // 225: assent.v1.RegistryService.ListJointBranches:output_type -> assent.v1.ListJointBranchesResponse
+	91,  // 226: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
+	79,  // 227: assent.v1.RegistryService.RenewInstance:output_type -> assent.v1.RenewInstanceResponse
+	75,  // 228: assent.v1.RegistryService.RemoveInstance:output_type -> assent.v1.Service
+	75,  // 229: assent.v1.RegistryService.AcceptBroker:output_type -> assent.v1.Service
+	84,  // 230: assent.v1.RegistryService.VerifyService:output_type -> assent.v1.LostCommits
+	84,  // 231: assent.v1.RegistryService.ListLostCommits:output_type -> assent.v1.LostCommits
+	84,  // 232: assent.v1.RegistryService.ResolveLostCommits:output_type -> assent.v1.LostCommits
+	105, // 233: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
+	105, // 234: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
+	105, // 235: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
+	105, // 236: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
+	105, // 237: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
+	101, // 238: assent.v1.ClusterService.GrowCluster:output_type -> assent.v1.GrowClusterResponse
+	105, // 239: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
+	105, // 240: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
+	110, // 241: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
+	114, // 242: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
+	197, // [197:243] is the sub-list for method output_type
+	151, // [151:197] is the sub-list for method input_type
 	151, // [151:151] is the sub-list for extension type_name
 	151, // [151:151] is the sub-list for extension extendee
 	0,   // [0:151] is the sub-list for field type_name
@@ -10668,7 +10800,7 @@ func file_assent_v1_assent_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_assent_v1_assent_proto_rawDesc), len(file_assent_v1_assent_proto_rawDesc)),
 			NumEnums:      14,
-			NumMessages:   113,
+			NumMessages:   115,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -1155,6 +1155,7 @@ const (
 	RegistryService_GetService_FullMethodName         = "/assent.v1.RegistryService/GetService"
 	RegistryService_ListServices_FullMethodName       = "/assent.v1.RegistryService/ListServices"
 	RegistryService_DeleteService_FullMethodName      = "/assent.v1.RegistryService/DeleteService"
+	RegistryService_ListJointBranches_FullMethodName  = "/assent.v1.RegistryService/ListJointBranches"
 	RegistryService_WakeService_FullMethodName        = "/assent.v1.RegistryService/WakeService"
 	RegistryService_RenewInstance_FullMethodName      = "/assent.v1.RegistryService/RenewInstance"
 	RegistryService_RemoveInstance_FullMethodName     = "/assent.v1.RegistryService/RemoveInstance"
@@ -1181,6 +1182,10 @@ type RegistryServiceClient interface {
 	// open one ends. If the request's deadline expires first, the response shows the service as
 	// draining, and the removal continues.
 	DeleteService(ctx context.Context, in *DeleteServiceRequest, opts ...grpc.CallOption) (*Service, error)
+	// List the joint commits that have a prepared branch in a database. An agent needs that before it deletes their marks.
+	//
+	// The listing comes from the database's primary, covers all clusters, and waits for the standbys. It changes nothing.
+	ListJointBranches(ctx context.Context, in *ListJointBranchesRequest, opts ...grpc.CallOption) (*ListJointBranchesResponse, error)
 	// Retry a service's pending calls now instead of after their backoff, for example after the
 	// service has been repaired. Returns how it responded.
 	WakeService(ctx context.Context, in *WakeServiceRequest, opts ...grpc.CallOption) (*WakeServiceResponse, error)
@@ -1242,6 +1247,16 @@ func (c *registryServiceClient) DeleteService(ctx context.Context, in *DeleteSer
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(Service)
 	err := c.cc.Invoke(ctx, RegistryService_DeleteService_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *registryServiceClient) ListJointBranches(ctx context.Context, in *ListJointBranchesRequest, opts ...grpc.CallOption) (*ListJointBranchesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListJointBranchesResponse)
+	err := c.cc.Invoke(ctx, RegistryService_ListJointBranches_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -1335,6 +1350,10 @@ type RegistryServiceServer interface {
 	// open one ends. If the request's deadline expires first, the response shows the service as
 	// draining, and the removal continues.
 	DeleteService(context.Context, *DeleteServiceRequest) (*Service, error)
+	// List the joint commits that have a prepared branch in a database. An agent needs that before it deletes their marks.
+	//
+	// The listing comes from the database's primary, covers all clusters, and waits for the standbys. It changes nothing.
+	ListJointBranches(context.Context, *ListJointBranchesRequest) (*ListJointBranchesResponse, error)
 	// Retry a service's pending calls now instead of after their backoff, for example after the
 	// service has been repaired. Returns how it responded.
 	WakeService(context.Context, *WakeServiceRequest) (*WakeServiceResponse, error)
@@ -1373,6 +1392,9 @@ func (UnimplementedRegistryServiceServer) ListServices(context.Context, *ListSer
 }
 func (UnimplementedRegistryServiceServer) DeleteService(context.Context, *DeleteServiceRequest) (*Service, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeleteService not implemented")
+}
+func (UnimplementedRegistryServiceServer) ListJointBranches(context.Context, *ListJointBranchesRequest) (*ListJointBranchesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListJointBranches not implemented")
 }
 func (UnimplementedRegistryServiceServer) WakeService(context.Context, *WakeServiceRequest) (*WakeServiceResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method WakeService not implemented")
@@ -1484,6 +1506,24 @@ func _RegistryService_DeleteService_Handler(srv interface{}, ctx context.Context
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(RegistryServiceServer).DeleteService(ctx, req.(*DeleteServiceRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _RegistryService_ListJointBranches_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListJointBranchesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(RegistryServiceServer).ListJointBranches(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: RegistryService_ListJointBranches_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(RegistryServiceServer).ListJointBranches(ctx, req.(*ListJointBranchesRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1636,6 +1676,10 @@ var RegistryService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "DeleteService",
 			Handler:    _RegistryService_DeleteService_Handler,
+		},
+		{
+			MethodName: "ListJointBranches",
+			Handler:    _RegistryService_ListJointBranches_Handler,
 		},
 		{
 			MethodName: "WakeService",

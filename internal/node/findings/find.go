@@ -22,7 +22,7 @@ func (s *Snapshot) find() []Finding {
 	all = append(all, s.operationsFiles()...)
 	all = append(all, s.zoneFindings()...)
 	all = append(all, s.branchLimits()...)
-	all = slices.Concat(all, s.localCommitsOff(), s.oversizedPools(), s.nodesCannotCall())
+	all = slices.Concat(all, s.localCommitsOff(), s.oversizedPools(), s.nodesCannotCall(), s.jointBranchesStuck())
 	all = s.withImpairedNodes(all)
 	slices.SortStableFunc(all, func(a, b Finding) int {
 		return cmp.Or(severityRank[b.Severity]-severityRank[a.Severity], b.TotalAffected()-a.TotalAffected(),

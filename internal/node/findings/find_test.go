@@ -372,6 +372,18 @@ var cases = []struct {
 	{"a held row is missing", "notice hold_row_missing a", "holds of item.stock", func(w *world) {
 		w.vitals[0].Problems = []problem.Problem{{Kind: problem.RowlessHolds, Service: "a", Count: 1, Names: []string{"item.stock"}, Error: "item.stock has 1"}}
 	}},
+	{"joint branches are stuck for two causes", "critical joint_branch_stuck a", "holds 3 branches of joint commits", func(w *world) {
+		w.vitals[0].Problems = []problem.Problem{
+			{Kind: problem.JointMarkOpen, Service: "a", Count: 2, Names: []string{"one (decided by b)"}},
+			{Kind: problem.JointOtherCluster, Service: "a", Count: 1, Names: []string{"two (decided by b)"}},
+		}
+	}},
+	{"a server with joint commits has changed", "notice joint_commits_unverified a", "before noon", func(w *world) {
+		w.vitals[0].DatabaseProblems = []wire.DatabaseProblem{{Service: "a", JointWarning: "Check those before noon."}}
+	}},
+	{"a server with joint commits has lost commits", "critical commits_lost a", "before noon", func(w *world) {
+		w.vitals[0].DatabaseProblems = []wire.DatabaseProblem{{Service: "a", Lost: 1, JointWarning: "Check those before noon."}}
+	}},
 	{"checks starve behind a pooler", "warning check_starved a", "can fill the pool", func(w *world) {
 		w.vitals[0].StarvedChecks = []string{"a"}
 	}},

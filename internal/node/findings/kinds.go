@@ -32,6 +32,8 @@ const (
 	AgentDown          Kind = "agent_down"
 	Orphan             Kind = "orphan"
 	CommitsLost        Kind = "commits_lost"
+	JointBranchStuck   Kind = "joint_branch_stuck"
+	JointUnverified    Kind = "joint_commits_unverified"
 	ServiceSplit       Kind = "service_split"
 	SweepFailing       Kind = "sweep_failing"
 	CleanupFailing     Kind = "cleanup_failing"
@@ -206,6 +208,14 @@ var kinds = map[Kind]kindRow{
 	CommitsLost: {
 		alert: "AssentCommitsLost", scope: aService, badge: "Commits lost", delays: delays{Critical: 0},
 		summary: "The database of %s has lost commits",
+	},
+	JointBranchStuck: {
+		alert: "AssentJointBranchStuck", scope: aService, badge: "Joint branch stuck", delays: delays{Critical: 0},
+		summary: "%s holds prepared branches of joint commits that its agent cannot end",
+	},
+	JointUnverified: {
+		alert: "AssentJointCommitsUnverified", scope: aService, badge: "Joint commits unverified", delays: delays{Notice: time.Minute},
+		summary: "The database of %s may have lost joint commits",
 	},
 	ServiceSplit: {
 		alert: "AssentServiceSplit", scope: aService, badge: "Split across servers", delays: delays{Critical: 0},

@@ -24,6 +24,8 @@ func (s *Snapshot) databaseProblems() (all []Finding) {
 		}
 		if p.Lost > 0 {
 			all = append(all, commitsLost(&p))
+		} else if p.JointWarning != "" {
+			all = append(all, jointUnverified(&p))
 		}
 	}
 	return all
@@ -48,6 +50,9 @@ func commitsLost(p *wire.DatabaseProblem) Finding {
 	}
 	if p.Unknown > 0 {
 		f.addUnknownCommits(p)
+	}
+	if p.JointWarning != "" {
+		f.Affected = append(f.Affected, Affected{Text: p.JointWarning})
 	}
 	return f
 }

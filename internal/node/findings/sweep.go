@@ -190,6 +190,7 @@ func (s *Snapshot) cleanupFailing(e wire.SweepError) Finding {
 		Remedies: []Remedy{
 			{Case: "The error names a privilege", Advice: "Let the service's database user update and delete the rows of Assent's tables."},
 			{Case: "It is a timeout", Advice: "End the session that locks those rows, or bring back the synchronous standby."},
+			{Case: "It cannot list another service's branches", Advice: "Start that service's agent, or upgrade it."},
 			{Case: "It comes from Kafka", Advice: "Let the agent write to its marker topic."},
 			wakeRemedy(e.Service, "You have fixed the cause", "Wait for the retry, and then have Assent look again."),
 		},

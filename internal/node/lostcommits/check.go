@@ -84,6 +84,8 @@ type progress struct {
 	servers    [][]string // see wire.DatabaseProblem
 	splitSince time.Time
 	splitFor   time.Duration // as of the latest check
+
+	joint jointWatch
 }
 
 // server is one run of a database server.
@@ -105,6 +107,7 @@ func (v *Verifier) check(ctx context.Context, service *txn.Service, p *progress,
 		return cmp.Or(v.setRun(ctx, service, txn.NoRun, ""), errSplit)
 	}
 	on, stored := servers[0], &service.Verification
+	v.watchJoint(ctx, service, &on, &p.joint)
 	moved := on.Run != "" && stored.Run != "" && on.Run != stored.Run
 	paused := stored.Run == pausedRun(on.Run)
 	repeated := on.Run == p.run
@@ -131,7 +134,7 @@ func (v *Verifier) check(ctx context.Context, service *txn.Service, p *progress,
 	}
 	began := time.Now()
 	c := &comparison{coordinator: v.coordinator, service: service, server: on, guarded: moved && !on.mixed}
-	c.withHazards = requested || !paused
+	c.withHazards, c.jointWarning = requested || !paused, p.joint.recentWarning()
 	if err := v.compare(ctx, c); err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -200,6 +201,9 @@ func (v *Verifier) Comparison(name string) wire.Comparison {
 	e := v.entry(service)
 	c := e.comparison
 	c.Running = e.Requested || e.awaited
+	if warning := e.joint.recentWarning(); warning != "" && !slices.Contains(c.Unverified, warning) {
+		c.Unverified = append(slices.Clip(c.Unverified), warning)
+	}
 	return c
 }
 
@@ -212,11 +216,15 @@ func (v *Verifier) Report() (problems []wire.DatabaseProblem, failures []wire.Sw
 		p := wire.DatabaseProblem{Service: service.Name, Lost: len(stored.Lost), Aborted: len(stored.Aborted), Unknown: len(stored.Unknown)}
 		if p.Lost > 0 {
 			p.LostSince, p.Partial = unixMs(stored.SinceMs), stored.More || stored.Caveat != ""
+			p.JointWarning = jointWarningIn(stored.Caveat)
+		}
+		if e != nil && e.joint.isRecent() {
+			p.JointWarning, p.ChangedAt = cmp.Or(p.JointWarning, e.joint.warning), e.joint.changed
 		}
 		if e != nil && e.splitFor >= minSplit {
 			p.Servers, p.SplitSince = e.servers, e.splitSince
 		}
-		if p.Lost+len(p.Servers) > 0 && len(problems) < maxReported {
+		if (p.Lost+len(p.Servers) > 0 || p.JointWarning != "") && len(problems) < maxReported {
 			problems = append(problems, p)
 		}
 		if e != nil && e.failure.Error != "" && time.Since(e.failure.Since) >= minFailure && len(failures) < maxReported {

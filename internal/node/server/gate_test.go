@@ -43,7 +43,7 @@ var letIn = map[string]string{
 	"submit register operate":                "RollbackTransaction CheckOrphan",
 	"register":                               "PutService DeleteService RenewInstance",
 	"register read read-data operate":        "GetService",
-	"register operate":                       "WakeService RemoveInstance",
+	"register operate":                       "WakeService RemoveInstance ListJointBranches",
 	"read read-data operate":                 "ListTransactions ExportHistory GetHistoryStatus ListLocks ListDeadlocks ListServices ListLostCommits ListRecovery ListAuditEntries ListFindings Metrics ServerReflectionInfo",
 	"operate":                                "ResolveTransaction SettleBranch RetryBranch RepublishMessage RepairReservation AcceptBroker VerifyService ResolveLostCommits FinishOrphans DrainNode UndrainNode TransferShard ReleaseCluster AcceptHistoryLoss",
 	"":                                       "RemoveNode SetReplicas GrowCluster Backup RecordBackup",

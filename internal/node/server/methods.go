@@ -20,6 +20,7 @@ type Coordinator interface { //nolint:interfacebloat // one interface for each s
 	historyCoordinator
 	stepCoordinator
 	settleCoordinator
+	jointListingCoordinator
 	lockCoordinator
 	serviceCoordinator
 	instanceCoordinator
@@ -55,6 +56,7 @@ func (m *method) reads() bool { return m.verb == http.MethodGet }
 var methods = slices.Concat(
 	transactionMethods, batchMethods, keyMethods, historyMethods, stepMethods, settleMethods, lockMethods, serviceMethods,
 	instanceMethods, lostCommitsMethods, recoveryMethods, clusterMethods, findingMethods, auditMethods, backupMethods, healthMethods,
+	jointListingMethods,
 )
 
 // libraryCalls holds the rules for the standard gRPC services that are not in the proto file.

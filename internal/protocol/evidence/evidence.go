@@ -26,6 +26,10 @@ type Request struct {
 	MarksAfter string `json:"marks_after,omitempty"`
 	// Operations also requests the payloads of the branches, for an operator who has to reverse them.
 	Operations bool `json:"operations,omitempty"`
+	// JointBranches requests Report.JointBranches.
+	JointBranches bool `json:"joint_branches,omitempty"`
+	// JointMarkBefore, if set, is an id, and requests Report.JointMark.
+	JointMarkBefore string `json:"joint_mark_before,omitempty"`
 }
 
 // LocalCommit is the branch number that stands for a transaction's local commit. Real branches start at 1.
@@ -49,6 +53,13 @@ type Report struct {
 	Watermarks []Watermark `json:"watermarks,omitempty"`
 	// Marks are in the order of their ids. The list is empty at their end, and nil if the agent does not know MarksAfter.
 	Marks []Mark `json:"marks,omitzero"`
+	// JointBranches has the names of all prepared branches of joint commits; see joint.ListFunc. It is nil if the agent cannot
+	// list them, which must never count as an empty list.
+	JointBranches []string `json:"joint_branches,omitzero"`
+	// JointMark is the id of the newest joint commit or probe before JointMarkBefore that the service has decided, if any remains.
+	JointMark string `json:"joint_mark,omitempty"`
+	// UsesJointCommits means that the instance has seen a joint commit or a probe.
+	UsesJointCommits bool `json:"uses_joint_commits,omitempty"`
 	// File travels here because this is the one call that every instance gets regularly.
 	File OperationsFile `json:"operations_file,omitzero"`
 	// LocalCommitsOff likewise says why an agent cannot check local commits, if its database has had marks.

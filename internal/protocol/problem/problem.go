@@ -20,6 +20,15 @@ const (
 	RowlessHolds       Kind = "rowless_holds"       // these columns have expired holds whose rows are missing
 )
 
+// The kinds of joint branches that stay prepared. They are in the listing too, which names each branch by its id.
+const (
+	JointMarkOpen       Kind = "joint_mark_open"       // the application's transaction in the deciding database has not ended
+	JointDeciderSilent  Kind = "joint_decider_silent"  // the check gets no response
+	JointDeciderMissing Kind = "joint_decider_missing" // the deciding service is not registered, or has another database
+	JointOtherCluster   Kind = "joint_other_cluster"   // the branch has another cluster's name
+	JointUnfinished     Kind = "joint_unfinished"      // the database refuses to end the branch
+)
+
 // The kinds that the probes of an agent's instances reveal.
 const (
 	UnusableFile        Kind = "unusable_file"        // these instances cannot load their operations file
@@ -36,6 +45,12 @@ type Listed struct {
 	Incidents          map[string]string `json:"incidents,omitempty"`
 	OverdueHolds       map[string]string `json:"overdue_holds,omitempty"`
 	RowlessHolds       map[string]string `json:"rowless_holds,omitempty"`
+
+	JointMarkOpen       map[string]string `json:"joint_mark_open,omitempty"`
+	JointDeciderSilent  map[string]string `json:"joint_decider_silent,omitempty"`
+	JointDeciderMissing map[string]string `json:"joint_decider_missing,omitempty"`
+	JointOtherCluster   map[string]string `json:"joint_other_cluster,omitempty"`
+	JointUnfinished     map[string]string `json:"joint_unfinished,omitempty"`
 }
 
 // Each calls visit for each kind, even if it has no causes.
@@ -46,6 +61,11 @@ func (l *Listed) Each(visit func(kind Kind, causes map[string]string)) {
 	visit(Incidents, l.Incidents)
 	visit(OverdueHolds, l.OverdueHolds)
 	visit(RowlessHolds, l.RowlessHolds)
+	visit(JointMarkOpen, l.JointMarkOpen)
+	visit(JointDeciderSilent, l.JointDeciderSilent)
+	visit(JointDeciderMissing, l.JointDeciderMissing)
+	visit(JointOtherCluster, l.JointOtherCluster)
+	visit(JointUnfinished, l.JointUnfinished)
 }
 
 // Lister is a participant's resource that reports problems in its listing.

@@ -46,4 +46,8 @@ type DatabaseProblem struct {
 
 	Servers    [][]string `json:"Servers,omitzero"` // the instances on each server; empty unless there are several
 	SplitSince time.Time  `json:"SplitSince,omitzero"`
+
+	// JointWarning names the time in which the database may have lost joint commits. It is set after a change of server.
+	JointWarning string    `json:"JointWarning,omitzero"`
+	ChangedAt    time.Time `json:"ChangedAt,omitzero"`
 }

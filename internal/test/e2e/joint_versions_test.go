@@ -5,6 +5,7 @@ package e2e
 import (
 	"context"
 	"fmt"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -63,5 +64,9 @@ func upgradeToJointCommits(t *testing.T, r *release) {
 	p.abandon(ctx, t, p.orders, p.ledger)
 	orders.start(t, released)
 	awaitRejectedProbe(p.orders)
+	_, listing := testkit.Send(ctx, t, http.MethodPost, pod.URL+"/v1/joint-branches:list", `{"database":"`+p.orders.Digest()+`"}`)
+	if !strings.Contains(listing, `"service":"orders"`) || strings.Contains(listing, `"complete"`) {
+		t.Errorf("the listing of a released agent is %s", listing)
+	}
 	p.awaitRecovery(ctx, t)
 }

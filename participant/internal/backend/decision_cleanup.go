@@ -21,7 +21,11 @@ type DecisionCleanup struct {
 	// Find selects ids and their scopes in order. It takes the first and the last id, the watermark, two scopes, the shard
 	// count, the shard and a limit.
 	Find string
-	// Remove deletes the rows of some ids.
+	// FindJoint selects the ids and scopes of marks. It takes the id before the first, the last id, and a pattern of scopes.
+	FindJoint string
+	// NewestJoint selects the highest id of a mark. It takes an id above that, and a pattern of scopes.
+	NewestJoint string
+	// Remove deletes the marks of some ids. It spares a row that says no, which may have replaced a mark after a failover.
 	Remove func(ctx context.Context, tx *sql.Tx, transactions []string) error
 	// Namesake names another installation that may write marks for a service with the same name, or returns "". It is
 	// nil if installations cannot share the table.

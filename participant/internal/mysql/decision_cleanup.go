@@ -15,7 +15,9 @@ func (d driver) DecisionCleanup() backend.DecisionCleanup {
 		Page: strings.Replace(d.B.Queries.Page, store.OutcomeTable, "assent_v1_decision", 1),
 		Find: `SELECT txn, scope FROM assent_v1_decision FORCE INDEX (PRIMARY) WHERE txn >= ? AND txn <= ? AND txn < ? AND scope IN (?, ?)
 			AND CONV(SUBSTRING(txn, 16, 3), 16, 10) % ? = ? ORDER BY txn LIMIT ?`,
-		Remove: removeDecisions,
+		FindJoint:   `SELECT txn, scope FROM assent_v1_decision FORCE INDEX (PRIMARY) WHERE txn > ? AND txn <= ? AND scope LIKE ?`,
+		NewestJoint: `SELECT txn FROM assent_v1_decision FORCE INDEX (PRIMARY) WHERE txn < ? AND scope LIKE ? ORDER BY txn DESC LIMIT 1`,
+		Remove:      removeDecisions,
 	}
 }
 
@@ -26,6 +28,6 @@ func removeDecisions(ctx context.Context, tx *sql.Tx, transactions []string) err
 		keys[i] = fmt.Sprintf("SELECT X'%x' AS txn", transaction)
 	}
 	_, err := tx.ExecContext(ctx, `/*M! SET STATEMENT sql_safe_updates = 0 FOR */ DELETE /*+ SET_VAR(sql_safe_updates = OFF) */ d
-		FROM (`+strings.Join(keys, " UNION ALL ")+`) k STRAIGHT_JOIN assent_v1_decision d FORCE INDEX (PRIMARY) ON d.txn = k.txn`)
+		FROM (`+strings.Join(keys, " UNION ALL ")+`) k STRAIGHT_JOIN assent_v1_decision d FORCE INDEX (PRIMARY) ON d.txn = k.txn WHERE d.committed`)
 	return err
 }

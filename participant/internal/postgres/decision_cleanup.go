@@ -14,12 +14,14 @@ func (d driver) DecisionCleanup() backend.DecisionCleanup {
 		Page: strings.Replace(d.B.Queries.Page, store.OutcomeTable, "assent_local.decision", 1),
 		Find: `SELECT txn, scope FROM assent_local.decision WHERE txn >= $1 AND txn <= $2 AND txn < $3
 			AND CASE WHEN scope IN ($4, $5) THEN ('x' || substr(txn, 16, 3))::bit(12)::int % $6 = $7 END ORDER BY txn LIMIT $8`,
-		Remove: removeDecisions, Namesake: d.namesake,
+		FindJoint:   `SELECT txn, scope FROM assent_local.decision WHERE txn > $1 AND txn <= $2 AND scope LIKE $3`,
+		NewestJoint: `SELECT txn FROM assent_local.decision WHERE txn < $1 AND scope LIKE $2 ORDER BY txn DESC LIMIT 1`,
+		Remove:      removeDecisions, Namesake: d.namesake,
 	}
 }
 
 func removeDecisions(ctx context.Context, tx *sql.Tx, transactions []string) error {
-	_, err := tx.ExecContext(ctx, `DELETE FROM assent_local.decision WHERE txn = ANY (string_to_array($1, ','))`,
+	_, err := tx.ExecContext(ctx, `DELETE FROM assent_local.decision WHERE txn = ANY (string_to_array($1, ',')) AND committed`,
 		strings.Join(transactions, ","))
 	return err
 }

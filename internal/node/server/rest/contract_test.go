@@ -22,6 +22,8 @@ var bodies = map[string]struct {
 	"RepublishMessageRequest":    {struct{}{}, []string{"id", "branch"}},
 	"RepairReservationRequest":   {RepairBody{}, []string{"id", "branch"}},
 	"CheckOrphanRequest":         {CheckOrphanBody{}, []string{"id"}},
+	"ListJointBranchesRequest":   {ListJointBranchesBody{}, nil},
+	"ListJointBranchesResponse":  {JointListing{}, nil},
 	"CheckOrphanResponse":        {OrphanCheck{}, nil},
 	"AcceptBrokerRequest":        {AcceptBrokerBody{}, []string{"name"}},
 	"VerifyServiceRequest":       {struct{}{}, []string{"name"}},

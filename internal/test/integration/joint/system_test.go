@@ -81,6 +81,8 @@ type system struct {
 	pod        jointtest.Pod
 	pg         *pgtest.Cluster
 	recovering atomic.Bool
+
+	marksInterval time.Duration // of the agents that start later; 0 is the default
 }
 
 // database is a database with an agent, which a pod has probed.
@@ -154,6 +156,7 @@ func (s *system) mySQL(t *testing.T, service string) *database {
 func (s *system) join(t *testing.T, d *database, service string, db *sql.DB, opener agent.Opener) {
 	testkit.Value(db.ExecContext(t.Context(), createEntries))(t)
 	settings := &agent.Settings{Service: service, Listen: "127.0.0.1:0", Coordinator: s.URL, Database: opener, JointInterval: 20 * time.Millisecond}
+	settings.JointMarksInterval = s.marksInterval
 	d.agent = testkit.Value(agent.Start(t.Context(), settings, &agent.Process{
 		Registry: prometheus.NewRegistry(), Logger: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})),
 		Guard: func(h http.Handler, _ string) http.Handler { return h },

@@ -1,0 +1,90 @@
+package driver
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/joint"
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// Limits of the search for joint branches that precedes the removal of a service.
+const (
+	removalSearchTimeout = 2 * time.Second
+	maxRemovalListings   = 64 // at a time
+)
+
+// ListJointBranches implements joint.ListFunc for an agent's clean-up. Any node may call it. An outdated registry is safe,
+// because the digest and the call both name the database's identity.
+func (d *Driver) ListJointBranches(ctx context.Context, digest string) (wire.JointListing, error) {
+	for name, e := range d.registry.Load().byName.Scan {
+		if d.jointDatabase(e.service).Digest() != digest {
+			continue
+		}
+		listing := wire.JointListing{Service: name}
+		if d.Shard(0).Held { // the registry may still lead to the servers from which the backup was taken
+			listing.Error = clusterPaused
+			return listing, nil
+		}
+		branches, err := d.verifier.ListJointBranches(ctx, e.service)
+		if err != nil {
+			listing.Error = cmp.Or(rm.Printable(err.Error(), rm.MaxReasonBytes), "no response")
+		}
+		for _, b := range branches {
+			listing.Transactions = append(listing.Transactions, b.ID)
+		}
+		slices.Sort(listing.Transactions)
+		return listing, nil
+	}
+	return wire.JointListing{}, reason.New(reason.UnknownService, "start the agent of that database under its former name",
+		"no registered service has the digest %s", digest)
+}
+
+func (d *Driver) jointDatabase(service *txn.Service) joint.Database {
+	return joint.Database{Cluster: d.cluster, Service: service.Name, Identity: service.Identity}
+}
+
+// refuseIfJointBranchNeeds rejects the removal of a service that holds or decides a prepared branch of a joint commit,
+// because recovery needs both agents.
+//
+// A database that does not respond is skipped, or else a lost database could never be removed. That is safe: the branch stays
+// prepared, its mark stays too, and recovery continues when the service registers again.
+func (d *Driver) refuseIfJointBranchNeeds(ctx context.Context, name string) error {
+	registry := d.registry.Load()
+	removed := registry.find(name)
+	if removed == nil || checkAction(removed.service) == "" || d.Shard(0).Held {
+		return nil
+	}
+	database := d.jointDatabase(removed.service)
+	needsIt := func(b joint.Name) bool {
+		return b.Branch == database.Digest() || b.Decider.Service == name && b.Decider.Identity == database.Identity
+	}
+	ctx, cancel := context.WithTimeout(ctx, removalSearchTimeout)
+	defer cancel()
+	searches, ctx := errgroup.WithContext(ctx)
+	searches.SetLimit(maxRemovalListings)
+	for holder, e := range registry.byName.Scan {
+		if checkAction(e.service) != localcommit.PostgreSQLCheck {
+			continue
+		}
+		searches.Go(func() error {
+			branches, _ := d.verifier.ListJointBranches(ctx, e.service)
+			at := slices.IndexFunc(branches, needsIt)
+			if at < 0 {
+				return nil
+			}
+			return reason.New(reason.StillNeeded,
+				"stop the applications that use it, and let the agents end their branches; if one stays, follow assent status",
+				"service %q is needed to end joint commit %s, which is prepared at %q", name, branches[at].ID, holder)
+		})
+	}
+	return searches.Wait()
+}
