@@ -152,12 +152,15 @@ func (s *jointSystem) randomTransfer(id string, _ int) (transfer, any) {
 	return tr, map[string]any{"transfer": id, "legs": postings, "message": message}
 }
 
-// disturbAtRandom runs rounds that take every process once. The first round is always completed.
+// disturbAtRandom runs rounds that take every process once. The first round is always completed. Whether a fault
+// strands a branch is a matter of luck, so a short run takes up to maxExtraRounds more until an agent has recovered one.
 func (s *jointSystem) disturbAtRandom(t *testing.T, l *load) (faults int) {
+	const maxExtraRounds = 5
 	dice := newDice(t)
 	for end := time.Now().Add(*jointDuration); ; {
 		for order := dice.Perm(len(s.processes)); len(order) > 0; {
-			if faults >= len(s.processes) && time.Now().After(end) {
+			rounds := faults / len(s.processes)
+			if rounds > 0 && time.Now().After(end) && (rounds > maxExtraRounds || s.recovered(t) > 0) {
 				return faults
 			}
 			victims := order[:min(1+dice.IntN(2), len(order))]
@@ -228,14 +231,19 @@ func (s *jointSystem) audit(t *testing.T, transfers []transfer) (problems []stri
 	return problems
 }
 
-// wantConclusive fails if the run has not reached what it is meant to test.
-func (s *jointSystem) wantConclusive(t *testing.T, transfers []transfer) {
-	outcomes, recovered := map[outcome]int{}, 0
-	for _, tr := range transfers {
-		outcomes[tr.outcome]++
-	}
+// recovered counts the branches that the agents have ended.
+func (s *jointSystem) recovered(t *testing.T) (recovered int) {
 	for _, file := range s.agentLogs {
 		recovered += strings.Count(string(testkit.Value(os.ReadFile(file))(t)), "recovered a branch of a joint commit")
+	}
+	return recovered
+}
+
+// wantConclusive fails if the run has not reached what it is meant to test.
+func (s *jointSystem) wantConclusive(t *testing.T, transfers []transfer) {
+	outcomes, recovered := map[outcome]int{}, s.recovered(t)
+	for _, tr := range transfers {
+		outcomes[tr.outcome]++
 	}
 	t.Logf("%d transfers were reported as committed, %d as aborted and %d as unknown; %d sent a message; the agents recovered %d branches",
 		outcomes[committed], outcomes[aborted], outcomes[unknown], len(s.received), recovered)
