@@ -15,7 +15,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 /** Keeps the guide's code the same as the code that runs. */
 class GuideTest {
   @ParameterizedTest
-  @ValueSource(strings = {"java.md", "from-seata.md"})
+  @ValueSource(strings = {"java.md", "from-seata.md", "from-jta.md"})
   void everyListingIsPartOfTheExampleOrOfATest(String guide) throws IOException {
     StringBuilder tested = new StringBuilder();
     for (String directory : List.of("../example/src", "src/test")) {
