@@ -39,7 +39,7 @@ var jointCauses = []struct {
 	}}},
 	{problem.JointUnfinished, "The database refuses the decision", []Remedy{{
 		Case: "The database refuses the decision", Command: finishCommand + " --commit ID",
-		Advice: "Fix the error. If it names a role, run this with the application's DSN. " +
+		Advice: "Fix the error. If it names a role, run this with a superuser's DSN. " +
 			"It runs the check, and tells you if you must use --rollback instead.",
 	}}},
 }

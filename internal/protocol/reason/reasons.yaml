@@ -366,7 +366,7 @@ rejections:
       http: 409
       grpc: FAILED_PRECONDITION
       summary: a registration omits what transactions still have to call
-      doc: Keep the action, its `undo` or `http` in the registration until transaction `metadata.id` no longer needs it. Before you delete a service, resolve its lost commits.
+      doc: Keep the action, its `undo` or `http` in the registration until transaction `metadata.id` no longer needs it. Before you delete a service, resolve its lost commits, and let the prepared branches of its joint commits end.
   - group: Services, load and cluster
     reasons:
     - code: UNKNOWN_SERVICE

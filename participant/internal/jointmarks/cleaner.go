@@ -34,7 +34,7 @@ import (
 
 const (
 	defaultInterval = time.Minute
-	// maxRoundMarks limits a round's memory to 16 MB of ids, and thus the clean-up to about 15,000 marks a second.
+	// maxRoundMarks limits a round's memory to 16 MB of ids, and thus the clean-up to at most 16,000 marks a second.
 	maxRoundMarks = 1_000_000
 	batchMarks    = 500 // deleted in one local transaction
 	// maxFailedBatches lets a round continue past a locked row, but not through every batch during an outage.
