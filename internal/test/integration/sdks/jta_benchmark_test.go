@@ -3,10 +3,13 @@
 package sdks
 
 import (
+	"flag"
 	"testing"
 
 	"github.com/assent-tx/assent/internal/test/support/pgtest"
 )
+
+var shortJTA = flag.Bool("jta.short", false, "make BenchmarkJTA take a quick reading, without the clean-up of marks")
 
 // BenchmarkJTA compares the Java SDK's transaction manager with Narayana. The script measures and prints the results,
 // so run it with -v and -benchtime 1x, as `make bench-jta` does.
@@ -18,7 +21,7 @@ func BenchmarkJTA(b *testing.B) {
 		"ASSENT_TEST_SECOND_DSN=" + pgtest.Start(b, settings...).DSN("postgres"),
 	}
 	var args []string
-	if testing.Short() {
+	if *shortJTA {
 		args = []string{"--short"}
 	}
 	for b.Loop() {
