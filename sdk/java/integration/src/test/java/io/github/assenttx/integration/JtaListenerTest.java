@@ -73,7 +73,7 @@ class JtaListenerTest {
       Postgres orders = fixture.add("orders-db", "SELECT 1");
       Postgres ledger = fixture.add("ledger-db", "SELECT 1");
       try (ConfigurableApplicationContext context = JtaSpringTest.shop(fixture, orders, ledger, Broker.class, OrderListener.class)
-          .run("--spring.main.web-application-type=none", "--management.health.rabbit.enabled=false")) {
+          .run("--management.health.rabbit.enabled=false")) {
         RabbitTemplate broker = new RabbitTemplate(context.getBean(ConnectionFactory.class));
         ledger.query("ALTER TABLE entry ADD CONSTRAINT closed CHECK (false)");
         send(broker, 5);
