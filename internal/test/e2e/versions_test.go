@@ -29,7 +29,7 @@ var versionRounds = flag.Int("versions.rounds", 1, "how often TestVersions resta
 // release and partly of this source, while money moves. Nodes change to the new
 // version and back, one at a time, and one is old until the end: so the log may not reach
 // a level that only the new version knows. Every transfer is in all places or in none, and
-// only a lack of money aborts one.
+// only a lack of money aborts one. No result is ever wrong, and none is missing once the log has the new level.
 func TestVersions(t *testing.T) { eachRelease(t, (*release).isLatest, mixVersions) }
 
 func mixVersions(t *testing.T, r *release) {
@@ -76,6 +76,8 @@ func mixVersions(t *testing.T, r *release) {
 	done := make(chan error, 1)
 	go func() { done <- load.Run(runCtx, time.Minute) }()
 	more := func() { t.Helper(); reach(ctx, t, load, load.Committed.Load()+load.Aborted.Load()+20, done) }
+	results := newResultsLoad(ctx, t, urls)
+	results.run(ctx, 2)
 	more()
 
 	// Each number is a node that becomes the other version.
@@ -118,7 +120,19 @@ func mixVersions(t *testing.T, r *release) {
 	if err := oneBack(ctx, c.Nodes[0], r, versions, more); err != nil {
 		t.Fatal(err)
 	}
+	// One shard has the new level now. After the first round, each shard has had a new leader, which has raised its level too.
+	for _, promised := range []bool{false, true} {
+		results.promised.Store(promised)
+		for _, n := range c.Nodes {
+			results.progress(ctx)
+			n.Kill()
+			if err := n.Start(ctx); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
 	more()
+	results.finish(ctx)
 	stop()
 	if err := <-done; err != nil {
 		t.Fatal(err)
