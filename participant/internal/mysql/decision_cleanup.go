@@ -28,6 +28,7 @@ func removeDecisions(ctx context.Context, tx *sql.Tx, transactions []string) err
 		keys[i] = fmt.Sprintf("SELECT X'%x' AS txn", transaction)
 	}
 	_, err := tx.ExecContext(ctx, `/*M! SET STATEMENT sql_safe_updates = 0 FOR */ DELETE /*+ SET_VAR(sql_safe_updates = OFF) */ d
-		FROM (`+strings.Join(keys, " UNION ALL ")+`) k STRAIGHT_JOIN assent_v1_decision d FORCE INDEX (PRIMARY) ON d.txn = k.txn WHERE d.committed`)
+		FROM (`+strings.Join(keys, " UNION ALL ")+`) k STRAIGHT_JOIN assent_v1_decision d FORCE INDEX (PRIMARY) ON d.txn = k.txn
+		WHERE d.committed`)
 	return err
 }

@@ -94,9 +94,11 @@ func TestRestoredDatabaseNamesTheTimeToCheck(t *testing.T) {
 	b.DB.SetMaxIdleConns(0)
 	completed(t, a, b)
 	lost := time.Now()
-	status, body := testkit.Send(t.Context(), t, http.MethodPost, s.URL+"/v1/services/b:verify", `{}`)
+	if status, body := testkit.Send(t.Context(), t, http.MethodPost, s.URL+"/v1/services/b:verify", `{}`); status != http.StatusOK {
+		t.Fatalf("verify: %d %s", status, body)
+	}
 	testkit.Await(t, "the node has seen the server", func() bool {
-		return status == http.StatusOK && !strings.Contains(testkit.Get(t, s.URL+"/v1/services/b/lost-commits"), `"running":true`)
+		return !strings.Contains(testkit.Get(t, s.URL+"/v1/services/b/lost-commits"), `"running":true`)
 	})
 	restore()
 
@@ -106,7 +108,7 @@ func TestRestoredDatabaseNamesTheTimeToCheck(t *testing.T) {
 	if until := testkit.Value(time.Parse(time.RFC3339, rest[:len(from)]))(t); until.Before(lost) {
 		t.Errorf("the time span ends before the lost commit at %s: %s", lost, finding)
 	}
-	if body = testkit.Get(t, s.URL+"/v1/services/b/lost-commits"); !strings.Contains(body, "after "+from) {
+	if body := testkit.Get(t, s.URL+"/v1/services/b/lost-commits"); !strings.Contains(body, "after "+from) {
 		t.Errorf("the verification lacks the time span: %s", body)
 	}
 	if all := s.findings(t, "a"); len(all) > 0 {
