@@ -227,7 +227,7 @@ func (c *call) perform(ctx context.Context, client *assent.Client) (err error) {
 // read reports the result of each submitted operation, all of which have a branch of their own.
 func (c *call) read(t *assent.Transaction) (err error) {
 	for i, op := range c.Submit.Operations {
-		results := make([]json.RawMessage, 1)
+		results := []json.RawMessage{nil}
 		if op.Action != "" {
 			results[0], err = t.Result(i)
 		} else {

@@ -231,6 +231,14 @@ var faults = []fault{
 	{name: "omits codes", fails: `with the code of the refusal`, response: func(r *response) { r.Code = "" }},
 	{name: "omits positions", fails: `with the position of the refusal`, response: func(r *response) { r.Position = nil }},
 	{name: "swaps results", fails: `every kind of step`, response: func(r *response) { slices.Reverse(r.Results) }},
+	{name: "takes omitted results for null", fails: `reading .*omitted (result|branches)|a step with omitted results`, exchange: func(x *exchange) {
+		x.send()
+		x.received = strings.ReplaceAll(x.received, `"results_omitted":true`, `"results":[null]`)
+	}},
+	{
+		name: "reports every result as omitted", fails: `results are returned|(no results|omitted payloads) are no error|program that ignores them`,
+		response: func(r *response) { r.Omitted = true },
+	},
 	{name: "follows redirects", fails: `redirect`, exchange: func(x *exchange) {
 		if x.send(); x.status == http.StatusTemporaryRedirect {
 			x.req.URL, _ = url.Parse(x.header.Get("Location")) // the suite's own

@@ -29,7 +29,7 @@ func resultsCases() (cases []clientCase) {
 		{"omitted results do not affect a program that ignores them", []object{flagged, flagged}, false, "null"},
 		{"omitted branches do not affect a program that ignores them", nil, false, "null"},
 	} {
-		cases = append(cases, clientCase{name: "submit: " + c.name, doc: resultsDoc, needs: []string{"submit", resultsFeature}, run: func(s *scene) {
+		play := func(s *scene) {
 			s.inject(func(x *exchange) *reply {
 				if !x.transactional() {
 					return x.forward()
@@ -43,17 +43,20 @@ func resultsCases() (cases []clientCase) {
 			if text, err := json.Marshal(got.Results); c.want != omitted && (err != nil || !conformance.SameJSON(text, []byte(c.want))) {
 				s.Fatalf("the results are %s; want %s", text, c.want)
 			}
-		}})
+		}
+		cases = append(cases, clientCase{name: "submit: " + c.name, doc: resultsDoc, needs: []string{"submit", resultsFeature}, run: play})
 	}
-	return append(cases, clientCase{name: "run: a step with omitted results fails", doc: resultsDoc, needs: []string{"run"}, run: func(s *scene) {
-		s.inject(once(stepRequest, func(x *exchange) *reply {
-			return x.forward().edit(func(step object) {
-				delete(step, "results")
-				step["results_omitted"] = true
-			})
-		}))
-		s.play(run(step{Now: s.op(bank)}), thrown, aborted)
-	}})
+	return append(cases, clientCase{name: "run: a step with omitted results fails", doc: resultsDoc, needs: []string{"run"}, run: omitStep})
+}
+
+func omitStep(s *scene) {
+	s.inject(once(stepRequest, func(x *exchange) *reply {
+		return x.forward().edit(func(step map[string]any) {
+			delete(step, "results")
+			step["results_omitted"] = true
+		})
+	}))
+	s.play(run(step{Now: s.op(bank)}), thrown, aborted)
 }
 
 // replaceResults gives each branch of a transaction the fields about its results. Without any, it omits the branches.
