@@ -93,7 +93,7 @@ class PropertiesTest {
     List<String> names = Pattern.compile("(?<=`)assent\\.[a-z.-]+(?=[`=])").matcher(guide).results().map(MatchResult::group)
         .filter(name -> !List.of("assent.commit", "assent.yaml").contains(name)).toList();
     assertTrue(names.contains("assent.participant.key-file"), names::toString);
-    names.forEach(name -> values.putIfAbsent(name, "1"));
+    names.forEach(name -> values.putIfAbsent(name.equals("assent.databases") ? name + ".dataSource" : name, "1"));
     values.put("assent.enabled", "true");
     // With these values, the starter needs no database.
     values.putAll(Map.of("assent.decided-by", "false", "assent.participant.name", "false"));
