@@ -10,6 +10,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import com.zaxxer.hikari.HikariDataSource;
 import io.github.assenttx.AbortedException;
 import io.github.assenttx.Assent;
+import io.github.assenttx.AssentException;
 import io.github.assenttx.JtaManager;
 import io.github.assenttx.Operation;
 import io.github.assenttx.ReplayedException;
@@ -57,6 +58,7 @@ import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.event.TransactionPhase;
 import org.springframework.transaction.event.TransactionalEventListener;
 import org.springframework.transaction.jta.JtaTransactionManager;
+import org.springframework.transaction.support.TransactionTemplate;
 import org.springframework.web.bind.annotation.RequestMapping;
 import org.springframework.web.bind.annotation.RestController;
 import org.springframework.web.client.RestClient;
@@ -474,6 +476,21 @@ class JtaSpringTest {
           "hibernate.dialect", "org.hibernate.dialect.PostgreSQLDialect"));
       return unit;
     }));
+  }
+
+  @Test
+  void withoutAssentOnlyOneDatabaseCommits() throws Exception {
+    try (AnnotationConfigApplicationContext small = small(Map.of("assent.enabled", "false"))) {
+      small.refresh();
+      TransactionTemplate template = new TransactionTemplate(small.getBean(JtaTransactionManager.class));
+      Runnable book = () -> new JdbcTemplate(small.getBean("ledgerDs", DataSource.class)).update("INSERT INTO entry VALUES (?, 5)", id);
+      assertCause("assent.enabled is false", rollsBack(AssentException.class, () -> template.executeWithoutResult(status -> {
+        book.run();
+        new JdbcTemplate(small.getBean("ordersDs", DataSource.class)).update("INSERT INTO purchase VALUES (?, 5)", id);
+      })));
+      template.executeWithoutResult(status -> book.run());
+      assertEquals("ledger", stored(id));
+    }
   }
 
   @Test
