@@ -161,7 +161,8 @@ func (w *world) called(i int, c *shard.Call) {
 	f := w.facts[t].decision
 	switch c.Phase {
 	case shard.PhasePrepare:
-		w.unless(rec.Status == txn.Preparing && rec.Revoked == nil,
+		asksForResults := c.OnePhase && w.rows[t][c.Branch].outcome == sim.Committed // which cannot run the work again
+		w.unless(rec.Status == txn.Preparing && (rec.Revoked == nil || asksForResults),
 			"prepare of t%d, which is %s, revoked: %t", t+1, rec.Status, rec.Revoked != nil)
 	case shard.PhaseCommit:
 		w.unless(rec.Status.Decided() && f == sim.Commit, "commit of t%d is sent, but it is %s", t+1, rec.Status)
