@@ -70,7 +70,10 @@ type branchSteps struct {
 
 	wrapped bool // the pool uses Connector; set before the function runs
 
-	mu      sync.Mutex // held while a marker is written
+	// writing is held while a plain pool's marker waits for the connection, which may take as long as a statement. It precedes mu.
+	writing sync.Mutex
+
+	mu      sync.Mutex // held while Connector writes a marker
 	open    bool       // the function runs
 	pending []*stepMarker
 	marked  []*stepMarker
@@ -97,6 +100,8 @@ func (s *branchSteps) call(f func(context.Context) error) (needed []int, err err
 	s.earlier, s.tx.lastBranch = s.tx.lastBranch, s
 	s.tx.mu.Unlock()
 	defer func() { // also if f panics
+		s.writing.Lock()
+		defer s.writing.Unlock()
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		for _, m := range s.marked {
@@ -134,15 +139,15 @@ func (s *branchSteps) markPending(ctx context.Context, conn contextConn) error {
 		return err
 	}
 	certain := !slices.ContainsFunc(s.pending, func(m *stepMarker) bool { return !m.wrote })
-	s.noteMarker(s.branch.mark(ctx, conn, s.markers+1, certain))
+	s.noteMarker(s.pending, s.branch.mark(ctx, conn, s.markers+1, certain))
 	return nil
 }
 
-// noteMarker records the result of writing the next marker. All pending steps share it, because a rollback passes either all of
-// them or none. The caller holds mu.
-func (s *branchSteps) noteMarker(failure error) {
+// noteMarker records the result of writing the next marker. The steps that were pending before that write share it, because
+// a rollback passes either all of them or none. The caller holds mu.
+func (s *branchSteps) noteMarker(steps []*stepMarker, failure error) {
 	s.markers++
-	for _, m := range s.pending {
+	for _, m := range steps {
 		if m.failure = failure; failure == nil {
 			m.number = s.markers
 			s.marked = append(s.marked, m)
@@ -150,8 +155,11 @@ func (s *branchSteps) noteMarker(failure error) {
 			_ = s.fail(failure) // the step has returned, so Own reports it
 		}
 	}
-	s.pending = nil
+	s.pending = slices.DeleteFunc(s.pending, (*stepMarker).isSettled)
 }
+
+// isSettled reports whether the marker is written, or has failed. The caller holds the mutex of m.steps.
+func (m *stepMarker) isSettled() bool { return m.number > 0 || m.failure != nil }
 
 // fail keeps the transaction from committing, and returns the reason. The caller holds mu.
 func (s *branchSteps) fail(err error) error {
@@ -162,7 +170,7 @@ func (s *branchSteps) fail(err error) error {
 	return s.failure
 }
 
-// require fails the transaction if the step cannot get its marker. On a plain pool, it waits for that mark.
+// require fails the transaction if the step cannot get its marker. On a plain pool, it waits for that marker.
 func (m *stepMarker) require(ctx context.Context) error {
 	s := m.steps
 	var err error
@@ -221,7 +229,7 @@ func (tx *Tx) beginStep(ctx context.Context, kind stepKind) (stepMarkers, error)
 	}
 	for _, m := range markers {
 		if kind == maybeRead { // a read needs no marker, so it must neither wait for rows nor be refused
-			m.steps.tryMarker(m)
+			m.steps.startMarker(ctx, m)
 		} else if err := m.require(ctx); err != nil {
 			_ = markers.end(ctx, false) // it fails only after a write
 			return nil, err

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -43,12 +44,13 @@ const (
 	// busyLooks is the number of attempts between two pauses. The connection's lock is mostly handed over just as a query
 	// has opened its rows, which may close at once.
 	busyLooks = 4
+	readWait  = 20 * time.Millisecond // lets the marker of a possible read take the connection's lock, or join its queue
 )
 
 // awaitMarker returns once m is no longer pending.
 func (s *branchSteps) awaitMarker(ctx context.Context, m *stepMarker) error {
 	var waited time.Duration // without the time for which statements run, because those end by themselves
-	for pause := minBusyPause; s.tryMarker(m); pause = min(2*pause, maxBusyPause) {
+	for pause := minBusyPause; s.tryMarker(ctx, m); pause = min(2*pause, maxBusyPause) {
 		start := time.Now()
 		if !sleep(ctx, pause) {
 			return fmt.Errorf("%w: %w", errRowsStayOpen, ended(ctx))
@@ -60,19 +62,54 @@ func (s *branchSteps) awaitMarker(ctx context.Context, m *stepMarker) error {
 	return nil
 }
 
-// tryMarker writes m's marker on a plain pool, unless the connection is busy.
-func (s *branchSteps) tryMarker(m *stepMarker) (busy bool) {
-	if s.wrapped {
+// startMarker attempts the marker of a possible read, which must not wait for another goroutine's statement.
+func (s *branchSteps) startMarker(ctx context.Context, m *stepMarker) {
+	if !s.wrapped {
+		ctx, cancel := context.WithTimeout(ctx, readWait)
+		defer cancel()
+		s.tryMarker(ctx, m)
+	}
+}
+
+// tryMarker writes m's marker on a plain pool, unless the connection is busy. If ctx ends while a statement holds the
+// connection's lock, the attempt goes on in the background.
+func (s *branchSteps) tryMarker(ctx context.Context, m *stepMarker) (busy bool) {
+	if s.pendingWith(m) == nil {
 		return false
 	}
+	result := make(chan bool, 1)
+	go func() { result <- s.writeMarker(m) }()
+	select {
+	case busy = <-result:
+		return busy
+	case <-ctx.Done():
+		return s.pendingWith(m) != nil
+	}
+}
+
+// pendingWith returns the pending steps, or nil unless m is among them. None is pending once the function has returned, when
+// the connection may serve other work.
+func (s *branchSteps) pendingWith(m *stepMarker) []*stepMarker {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if m.number > 0 || m.failure != nil || !s.open { // once the function has returned, the connection may serve other work
+	if !slices.Contains(s.pending, m) {
+		return nil
+	}
+	return slices.Clone(s.pending)
+}
+
+func (s *branchSteps) writeMarker(m *stepMarker) (busy bool) {
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	steps := s.pendingWith(m)
+	if steps == nil {
 		return false
 	}
 	for range busyLooks {
-		if busy, err := s.branch.markIfFree(s.ctx, s.markers+1); !busy {
-			s.noteMarker(err)
+		if busy, err := s.branch.markIfFree(s.ctx, s.markers+1); !busy { // on a plain pool, writing guards markers too
+			s.mu.Lock()
+			s.noteMarker(steps, err)
+			s.mu.Unlock()
 			return false
 		}
 	}

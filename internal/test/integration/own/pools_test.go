@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/stdlib"
@@ -87,6 +88,18 @@ func (s *system) postgresPools(t *testing.T) {
 	t.Run("pq", func(t *testing.T) { s.wrappedPools(t, viaPq) })
 	t.Run("plain pq", func(t *testing.T) { s.refusesSteps(t, s.shopThrough(t, viaPq)) })
 	t.Run("plain pgx beneath a wrapper", func(t *testing.T) { s.refusesSteps(t, s.shopThrough(t, traced{viaPgx})) })
+	t.Run("a step beside a slow statement", func(t *testing.T) {
+		for _, c := range []driver.Connector{viaPgx, viaPq} {
+			s.wantOutcomes(t, s.shopThrough(t, c), []stepCase{
+				{"a read", "", s.besideSlowStatement(t, read)},
+				{"a write that is canceled", notCounted, s.besideSlowStatement(t, func(ctx context.Context, tx *assent.Tx, local *sql.Tx) error {
+					ctx, cancel := context.WithTimeout(ctx, time.Millisecond)
+					defer cancel()
+					return pay(ctx, tx, local)
+				})},
+			})
+		}
+	})
 	t.Run("a step inside COPY", func(t *testing.T) {
 		s.stepInsideCopy(t, s.shopThrough(t, assent.Connector(viaPq)))
 		s.stepInsideCopy(t, s.shopThrough(t, assent.Connector(traced{viaPq})))
@@ -222,6 +235,21 @@ func besideQueries(ctx context.Context, tx *assent.Tx, local *sql.Tx) error {
 			return err
 		default:
 		}
+	}
+}
+
+// besideSlowStatement takes a step while another goroutine runs a statement that ends only after that step.
+func (s *system) besideSlowStatement(t *testing.T, step stepIn) stepIn {
+	return func(ctx context.Context, tx *assent.Tx, local *sql.Tx) error {
+		const takeLock = `SELECT pg_advisory_xact_lock(1)`
+		blocker := testkit.Must(s.shop.DB.BeginTx(t.Context(), nil))
+		testkit.NoError(t, statements(takeLock)(t.Context(), blocker))
+		ran := make(chan error, 1)
+		go func() { ran <- statements(takeLock)(ctx, local) }()
+		testkit.Eventually(t, func() error {
+			return blocker.QueryRow(`SELECT 1 FROM pg_locks WHERE locktype = 'advisory' AND NOT granted`).Scan(new(int))
+		})
+		return errors.Join(step(ctx, tx, local), blocker.Rollback(), <-ran)
 	}
 }
 
