@@ -32,18 +32,34 @@ func suggestsError(name, value []byte) bool {
 	return strings.EqualFold(string(name), "errorMessage") && hasErrorText(value)
 }
 
-// statesSuccess reports whether a member says that the call has succeeded. If zeroIsUnset is true, an error code of
-// zero says nothing, because the sender may have left that field out.
-func statesSuccess(name, value []byte, zeroIsUnset bool) bool {
+// successStatement collects what the members of a JSON object say in favor of a success.
+type successStatement struct {
+	explicit    bool
+	zeroCode    bool // errorCode is 0
+	otherStatus bool // status is something like "declined"
+}
+
+func (s *successStatement) note(name, value []byte) {
 	switch strings.ToLower(string(name)) {
 	case "success", "ok":
-		return bareText(value) == "true"
+		s.explicit = s.explicit || bareText(value) == "true"
 	case "status":
-		return slices.Contains([]string{"ok", "success"}, bareText(value))
+		switch bareText(value) {
+		case "success", "succeeded":
+			s.explicit = true
+		case "ok", "200": // this may only mean that the request was understood
+		default:
+			s.otherStatus = true
+		}
 	case "errorcode":
-		return !zeroIsUnset && bareText(value) == "0"
+		s.zeroCode = bareText(value) == "0"
 	}
-	return false
+}
+
+// holds reports whether the object states a success. An error code of zero may be a field that the sender has not set. So it
+// yields to the status, and never counts in gRPC, where the two cannot be told apart.
+func (s *successStatement) holds(isGRPC bool) bool {
+	return s.explicit || s.zeroCode && !s.otherStatus && !isGRPC
 }
 
 func hasErrorText(value []byte) bool {
