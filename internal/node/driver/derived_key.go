@@ -58,7 +58,7 @@ func (d *Driver) DerivedKeyIsFree(ctx context.Context, s *wire.Submission) (free
 		return false
 	}
 	found, findErr := d.findKey(ctx, &keyedRequest{id: id, key: s.IdempotencyKey, shared: s.SharedKey})
-	if findErr != nil || found.Holder != nil || found.Blocked.Why != "" {
+	if findErr != nil || found.Holder != nil || found.Blocked.Why != "" || d.cfg.History.HasDroppedKeys(id.Shard(d.cfg.Shards)) {
 		return false
 	}
 	_ = d.home(id).run(ctx, func(sh *shard.Shard) { // after an error, free stays false

@@ -2,6 +2,7 @@ package history
 
 import (
 	"math"
+	"slices"
 	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/wire"
@@ -109,6 +110,16 @@ func (s *Store) dropOldestKeys() (freedBytes uint64, ok bool) {
 	return oldest.diskBytes() - keyPageSize, true
 }
 
+// HasDroppedKeys reports whether this node has given up keys of a shard within their period. Other nodes may still have them.
+func (s *Store) HasDroppedKeys(shard uint32) bool {
+	return s.hasDroppedKeys(shard) || s.Inherits(shard) && s.hasDroppedKeys(0)
+}
+
+func (s *Store) hasDroppedKeys(shard uint32) bool {
+	now, periodMs := s.nowMs(), s.promise(shard).PeriodMs
+	return slices.ContainsFunc(s.views[shard].Load().files, func(f keyFile) bool { return f.Dropped && f.LastMs+periodMs > now })
+}
+
 // keyStatus describes the idempotency keys of all shards; see StatusOf.
 func (s *Store) keyStatus(leads func(shard uint32) bool) (k wire.KeyStore, knownSince time.Time) {
 	now := s.nowMs()
@@ -121,9 +132,7 @@ func (s *Store) keyStatus(leads func(shard uint32) bool) (k wire.KeyStore, known
 		}
 		knownSinceMs = max(knownSinceMs, v.keysKnownSinceMs())
 		k.Expected += uint64(v.keysPerMs(now) * float64(p.PeriodMs))
-		for i := range v.files {
-			k.Dropped = k.Dropped || v.files[i].Dropped && v.files[i].LastMs+p.PeriodMs > now
-		}
+		k.Dropped = k.Dropped || s.hasDroppedKeys(shard)
 	}
 	p := s.promise(0)
 	k.Period, k.RejectedUntil, k.Full = time.Duration(p.PeriodMs)*time.Millisecond, unixMs(rejectedUntilMs), s.KeysFull()

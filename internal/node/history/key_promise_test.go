@@ -204,7 +204,8 @@ func TestOnlyAFreshlyUpgradedNodeDropsKeys(t *testing.T) {
 				}
 				f.maintain()
 				k := f.Status().Keys
-				if k.Dropped != grace || (k.Full == lacks) == grace || (f.blocked(0, f.views[0].Load()).Why == "") != grace {
+				if k.Dropped != grace || f.HasDroppedKeys(0) != grace ||
+					(k.Full == lacks) == grace || (f.blocked(0, f.views[0].Load()).Why == "") != grace {
 					t.Errorf("without %s, in the first days: %t: got %+v", lacks, grace, k)
 				}
 				f.free.Store(1 << 40)
