@@ -24,6 +24,7 @@ var goDiffers = map[string]string{
 	"assentv1.(*Service).GetRequireOutcome: removed":           "`require_outcome`",
 	"assentv1.Instance.RequireOutcome: removed":                "`require_outcome`",
 	"assentv1.PutServiceRequest.RequireOutcome: removed":       "`require_outcome`",
+	"assentv1.RegistryServiceClient.ListJointBranches: added":  "`ListJointBranches`",
 	"assentv1.Service.RequireOutcome: removed":                 "`require_outcome`",
 	"participant.Registration.RequireOutcome: removed":         "`require_outcome`",
 	"rmtest.Cases: removed":                                    "`rmtest.Cases`",
