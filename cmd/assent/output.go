@@ -163,6 +163,9 @@ func transactionText(out io.Writer, t *rest.Transaction) {
 	if t.Archived {
 		row(w, "ARCHIVED", "it comes from the history, which keeps no payloads")
 	}
+	if t.ResultsOmitted {
+		row(w, "RESULTS", "omitted with the branches: only the outcome of its idempotency key is still known")
+	}
 	_ = w.Flush() // writes to a buffer, so it cannot fail
 	if len(t.Branches) == 0 {
 		return

@@ -147,7 +147,7 @@ func (c *txnStepCmd) Run(ctx context.Context, std *streams) error {
 	if err != nil {
 		return err
 	}
-	return showStep(&c.clientFlags, std.out, response, func(a *rest.EnlistResponse) *rest.Transaction { return a.Transaction },
+	err = showStep(&c.clientFlags, std.out, response, func(a *rest.EnlistResponse) *rest.Transaction { return a.Transaction },
 		func(out io.Writer, a *rest.EnlistResponse) {
 			if !c.Now {
 				transactionText(out, a.Transaction)
@@ -157,6 +157,14 @@ func (c *txnStepCmd) Run(ctx context.Context, std *streams) error {
 				fmt.Fprintln(out, string(r))
 			}
 		})
+	if err != nil || !c.Now {
+		return err
+	}
+	if a, err := read[rest.EnlistResponse](response); err == nil && a.ResultsOmitted {
+		return adviseLookup(&exitError{exitUnknown, errors.New("the step has run, but the response lacks its results: " +
+			"one is not JSON or is nested too deeply, or the step was retried after the commit")}, c.ID)
+	}
+	return nil
 }
 
 func (c *txnStepCmd) locks() (locks []rest.ServiceLockBody, err error) {

@@ -8,6 +8,8 @@ import (
 const (
 	interactiveTx = `{"id":"` + someID + `","state":"active","branches":[],"interactive":true}`
 	stepAnswer    = `{"transaction":` + interactiveTx + `,"results":[{"balance":7},null]}`
+	omittedStep   = `{"transaction":` + committedTx + `,"results_omitted":true}`
+	onlyKeyTx     = `{"id":"` + someID + `","state":"committed","branches":[],"archived":true,"replayed":true,"results_omitted":true}`
 	victimTx      = `{"id":"` + someID + `","state":"aborted","abort":{"reason":"DEADLOCK","message":"x waits"},"branches":[],"interactive":true}`
 	someLocks     = `{"locks":[{"service":"a","shard":0,"holders":[{"transaction":"` + someID + `","mode":"IX","age":"2026-11-23T15:54:45.361Z"}],"waiters":[]},
 		{"service":"a","key":"k","shard":1,"holders":[],"waiters":[{"transaction":"` + someID + `","mode":"U","since":"2026-11-23T15:54:45.361Z"}]}],"next_page_token":"a/k"}`
@@ -42,6 +44,9 @@ func TestInteractiveCommandsSendRequestsAndPrintResults(t *testing.T) {
 		{"locks alone", "txn step " + someID + " 1 --lock a=k", response{200, interactiveTx}, 0, `POST /v1/transactions/` + someID + `/locks {"step":1,"locks":[{"service":"a","key":"k","mode":"exclusive"}]}`, "active"},
 		{"victim", "txn step " + someID + " 1 --lock a=k", response{200, victimTx}, 1, "POST", "DEADLOCK"},
 		{"victim with operations", "txn step " + someID + " 1 --op a=1 --now", response{200, `{"transaction":` + victimTx + `}`}, 1, "POST", ""},
+		{"omitted results", "txn step " + someID + " 1 --op a=1 --now", response{200, omittedStep}, 3, "POST", ""},
+		{"omitted results of deferred work", "txn step " + someID + " 1 --op a=1", response{200, omittedStep}, 0, "POST", "committed"},
+		{"only the key is left", "txn submit --op a=1 --idempotency-key k", response{200, onlyKeyTx}, 0, "POST", "omitted with the branches"},
 		{"commit", "txn commit " + someID + " --wait completed", response{200, committedTx}, 0, `POST /v1/transactions/` + someID + `/commit {"wait":"completed"}`, "committed"},
 		{"commit of a victim", "txn commit " + someID, response{200, victimTx}, 1, "POST", "DEADLOCK"},
 		{"nothing to execute now", "txn step " + someID + " 1 --lock a=k --now", response{}, 2, "", ""},
