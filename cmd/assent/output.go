@@ -188,7 +188,8 @@ func transactionText(out io.Writer, t *rest.Transaction) {
 		}
 	}
 	if slices.ContainsFunc(t.Branches, func(b rest.Branch) bool { return b.ResultsOmitted }) {
-		fmt.Fprintln(out, "\nData is omitted if it is too large, if it is no longer stored, or if you lack the read-data role.\nOnly the owner sees the results in the history.")
+		fmt.Fprintln(out, "\nData is omitted if it is too large, if it is no longer stored, or if you lack the read-data role.")
+		fmt.Fprintln(out, "Only the owner sees the results in the history.")
 	}
 }
 
