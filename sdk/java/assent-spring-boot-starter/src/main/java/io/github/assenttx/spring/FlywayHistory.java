@@ -28,8 +28,8 @@ final class FlywayHistory implements BeanPostProcessor {
       WHERE (n.nspname = ? OR n.nspname = ANY (?)) AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.objid = o.id AND d.deptype = 'e')""";
   private static final String ONLY_ASSENT_MYSQL = """
       SELECT coalesce(min(o.name REGEXP '^assent_(outcome|action|watermark|cluster|v1_.+)$'), false)
-      FROM (SELECT table_schema, table_name FROM information_schema.tables
-        UNION ALL SELECT routine_schema, routine_name FROM information_schema.routines) o (namespace, name)
+      FROM (SELECT table_schema AS namespace, table_name AS name FROM information_schema.tables
+        UNION ALL SELECT routine_schema, routine_name FROM information_schema.routines) o
       WHERE o.namespace = ? OR find_in_set(o.namespace, ?)""";
 
   /** The bean's init method may be {@code migrate}. */

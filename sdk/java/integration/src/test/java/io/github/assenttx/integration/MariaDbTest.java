@@ -22,6 +22,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CopyOnWriteArrayList;
+import org.flywaydb.core.Flyway;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
 import org.springframework.beans.factory.BeanCreationException;
@@ -90,6 +91,17 @@ class MariaDbTest {
         }
         Await.equal(Set.of("paid", "plain"), () -> Set.copyOf(sent));
       }
+    }
+  }
+
+  @Test
+  void flywayMigratesAfterTheAgentHasStarted() throws Exception {
+    try (JtaServers fixture = new JtaServers();
+        HikariDataSource fresh = fixture.add("maria", "ASSENT_TEST_MARIADB_DSN", "SELECT 1").pool(4);
+        ConfigurableApplicationContext context = LocalCommitTest.withJdbc(fresh, "maria", fixture.servers.coordinator.url())) {
+      Flyway flyway = Flyway.configure().dataSource(fresh).locations("db/mysql").load();
+      context.getAutowireCapableBeanFactory().initializeBean(flyway, "flyway");
+      assertEquals(1, flyway.migrate().migrationsExecuted);
     }
   }
 
