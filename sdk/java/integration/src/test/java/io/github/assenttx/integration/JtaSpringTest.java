@@ -13,7 +13,9 @@ import io.github.assenttx.Assent;
 import io.github.assenttx.AssentException;
 import io.github.assenttx.JtaManager;
 import io.github.assenttx.Operation;
+import io.github.assenttx.RejectedException;
 import io.github.assenttx.ReplayedException;
+import io.github.assenttx.TxOptions;
 import io.github.assenttx.jtashop.Checkout;
 import io.github.assenttx.jtashop.Shop;
 import io.github.assenttx.jtashop.ledger.Entries;
@@ -329,6 +331,24 @@ class JtaSpringTest {
     checkout.placeOnce("order/" + id, id, 5);
     assertThrows(ReplayedException.class, () -> checkout.placeOnce("order/" + id, id, 6));
     Await.equal(true, () -> fixture.actions.contains("receipt " + id));
+    assertEquals(List.of("5"), orders.query("SELECT cents FROM purchase WHERE id = " + id));
+    assertEquals(List.of("5"), ledger.query("SELECT cents FROM entry WHERE id = " + id));
+  }
+
+  @Test
+  void listenerWithoutOperationsStoresTheMessageId() throws Exception {
+    rollsBack(RejectedException.class, () -> methods.plain(() -> {
+      checkout.place(id, 5);
+      commits.add(TxOptions.defaults().idempotencyKey("order/" + id));
+    }));
+    ledger.query("CREATE TABLE IF NOT EXISTS received (id bigint PRIMARY KEY)");
+    for (long cents : List.of(5L, 6L)) {
+      methods.plain(() -> {
+        if (ledgerSql.update("INSERT INTO received VALUES (?) ON CONFLICT DO NOTHING", id) > 0) {
+          checkout.place(id, cents);
+        }
+      });
+    }
     assertEquals(List.of("5"), orders.query("SELECT cents FROM purchase WHERE id = " + id));
     assertEquals(List.of("5"), ledger.query("SELECT cents FROM entry WHERE id = " + id));
   }
