@@ -115,7 +115,8 @@ final class JointProbe {
     try {
       Assent client = assent.get();
       String id = client.newId();
-      JointIdentity found = mark(id, client.cluster(CHECK_TIMEOUT));
+      // After a rebind, the database rejects the mark, so no later request would reveal the new cluster.
+      JointIdentity found = mark(id, client.cluster(CHECK_TIMEOUT, before.identity == null));
       Json response = found.check(client, id, true, RULINGS, Deadline.after(CHECK_TIMEOUT));
       String explanation = response.get("explanation").string();
       return switch (response.get("ruling").string()) {

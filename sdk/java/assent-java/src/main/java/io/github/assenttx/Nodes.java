@@ -106,7 +106,12 @@ final class Nodes {
   /** Returns the cluster for a new transaction. It changes only once every endpoint belongs to the same other cluster. */
   String cluster(long waitMillis) throws IOException, InterruptedException {
     String known = settle("");
-    return known.isEmpty() ? settle(discover(waitMillis)) : known;
+    return known.isEmpty() ? askForCluster(waitMillis) : known;
+  }
+
+  /** Like {@link #cluster}, but identifies every endpoint anew. */
+  String askForCluster(long waitMillis) throws IOException, InterruptedException {
+    return settle(discover(waitMillis));
   }
 
   private synchronized String settle(String discovered) {

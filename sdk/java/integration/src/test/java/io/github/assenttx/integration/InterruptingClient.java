@@ -6,6 +6,7 @@ import java.io.IOException;
 import java.net.Authenticator;
 import java.net.CookieHandler;
 import java.net.ProxySelector;
+import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
@@ -16,6 +17,7 @@ import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
 import java.util.function.Consumer;
+import java.util.function.UnaryOperator;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.SSLParameters;
 
@@ -26,6 +28,8 @@ final class InterruptingClient extends HttpClient implements AssentCustomizer {
   private int stepsLeft;
   /** Sees each request before it is sent. */
   volatile Consumer<HttpRequest> observer = request -> {};
+  /** Replaces the URL of each request. */
+  volatile UnaryOperator<URI> route = UnaryOperator.identity();
 
   @Override
   public void customize(Assent.Builder builder) {
@@ -52,7 +56,8 @@ final class InterruptingClient extends HttpClient implements AssentCustomizer {
   public <T> HttpResponse<T> send(HttpRequest request, BodyHandler<T> handler) throws IOException, InterruptedException {
     observer.accept(request);
     step();
-    HttpResponse<T> response = http.send(request, handler);
+    HttpResponse<T> response = http.send(HttpRequest.newBuilder(request, (name, value) -> true).uri(route.apply(request.uri())).build(),
+        handler);
     step();
     return response;
   }

@@ -18,12 +18,14 @@ import io.github.assenttx.Lock;
 import io.github.assenttx.Operation;
 import io.github.assenttx.ReplayedException;
 import io.github.assenttx.TxOptions;
+import io.github.assenttx.test.TestCoordinator;
 import jakarta.transaction.HeuristicMixedException;
 import jakarta.transaction.RollbackException;
 import jakarta.transaction.Status;
 import jakarta.transaction.Synchronization;
 import jakarta.transaction.SystemException;
 import java.lang.reflect.Proxy;
+import java.net.URI;
 import java.sql.Connection;
 import java.sql.PreparedStatement;
 import java.sql.SQLException;
@@ -599,6 +601,23 @@ class JtaTest {
     } finally {
       ledger.setTargetDataSource(ledger.pool);
     }
+  }
+
+  /** After a rebind, the databases reject the probe before it has sent a request that could reveal the new cluster. */
+  @Test
+  void probeFindsTheClusterThatHasReplacedItsOwn() throws Exception {
+    InterruptingClient http = new InterruptingClient();
+    Assent client = fixture.servers.coordinator.client().httpClient(http).build();
+    jta = JtaManager.builder(() -> client).database(ORDERS, pools.get(ORDERS)).database(LEDGER, pools.get(LEDGER)).build();
+    managers.add(jta);
+    try (TestCoordinator lost = TestCoordinator.start()) {
+      http.route = url -> URI.create(lost.url() + url.getRawPath());
+      assertFalse(jta.probe().get(LEDGER).allowsCommits());
+      http.route = url -> url;
+    }
+    Await.equal(true, () -> jta.probe().values().stream().allMatch(ProbeResult::allowsCommits));
+    commit(() -> insert(ORDERS, LEDGER));
+    assertEquals(List.of(ORDERS, LEDGER), stored());
   }
 
   @Test
