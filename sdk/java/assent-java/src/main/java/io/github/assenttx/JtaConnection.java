@@ -18,6 +18,13 @@ final class JtaConnection {
   /** Stops the usual mistake before it has an effect. {@link JointBranch#executed} and the mark notice the other forms afterwards. */
   private static final Pattern ENDING = Pattern.compile(
       "\\s*(?:(ROLLBACK\\s+(?:\\w+\\s+)?TO)|ROLLBACK|COMMIT|END|ABORT|PREPARE\\s+TRANSACTION)\\b", Pattern.CASE_INSENSITIVE);
+  /** What MySQL and MariaDB refuse in an XA transaction. In a plain one, it commits the earlier work, even if it then fails. */
+  private static final Pattern MYSQL_COMMITTING = Pattern.compile("""
+      (?: \\s | /\\*.*?\\*/ | (?:--|\\#)[^\\n]* )*+
+      ( COMMIT | START | BEGIN(?!\\s+NOT\\b) | LOCK | SET\\s+(?:SESSION\\s+|@@(?:SESSION\\.)?)?AUTOCOMMIT(?!\\s*:?=\\s*(?:0|OFF|FALSE))
+      | CREATE(?!\\s+(?:OR\\s+REPLACE\\s+)?TEMPORARY\\b) | DROP(?!\\s+(?:TEMPORARY|PREPARE)\\b) | ALTER | RENAME | TRUNCATE
+      | ANALYZE\\s+(?:TABLES?|LOCAL|NO_WRITE_TO_BINLOG) | CHECK | OPTIMIZE | REPAIR | FLUSH | RESET | CACHE | LOAD\\s+INDEX
+      | GRANT | REVOKE | SET\\s+PASSWORD | INSTALL | UNINSTALL )\\b""", Pattern.CASE_INSENSITIVE | Pattern.COMMENTS | Pattern.DOTALL);
 
   private final JtaManager manager;
   private final Connection target;
@@ -129,7 +136,15 @@ final class JtaConnection {
       return;
     }
     owner.transaction.checkUsable(null);
-    Matcher ending = ENDING.matcher(sql == null ? "" : sql);
+    if (sql == null) {
+      return;
+    }
+    Matcher committing = MYSQL_COMMITTING.matcher(sql);
+    if (owner.branch.database.isMySql() && committing.lookingAt()) {
+      throw refuse(owner.transaction, "TRANSACTION_CONTROL: " + committing.group(1) + " would commit the earlier work at "
+          + owner.branch.database.service + " by itself: run that statement outside the transaction");
+    }
+    Matcher ending = ENDING.matcher(sql);
     if (!ending.lookingAt()) {
       return;
     }

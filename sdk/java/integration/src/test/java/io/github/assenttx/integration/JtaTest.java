@@ -559,6 +559,27 @@ class JtaTest {
   }
 
   @Test
+  void mariaDbCannotCommitImplicitly() throws Exception {
+    use(LEDGER, MARIA);
+    for (String sql : List.of("TRUNCATE missing", "START TRANSACTION", "begin", "LOCK TABLES item READ", "DROP TABLE IF EXISTS missing",
+        "CREATE TABLE IF NOT EXISTS item (id int)", "ALTER TABLE item COMMENT ''", "ANALYZE TABLE item", "SET autocommit = 1",
+        "/* a\n*/ -- b\n# c\nCOMMIT")) {
+      rollsBack("TRANSACTION_CONTROL", () -> {
+        insert(LEDGER, MARIA);
+        failure(SQLException.class, "TRANSACTION_CONTROL", () -> sql(MARIA, sql));
+      });
+    }
+    commit(() -> {
+      insert(LEDGER, MARIA);
+      for (String sql : List.of("CREATE TEMPORARY TABLE scratch (n int)", "create or replace temporary table scratch (n int)",
+          "BEGIN NOT ATOMIC DELETE FROM scratch; END", "/* drop */ DROP  TEMPORARY TABLE scratch", "SET autocommit = 0")) {
+        sql(MARIA, sql);
+      }
+    });
+    assertEquals(List.of(LEDGER, MARIA), stored());
+  }
+
+  @Test
   void commitsGoOnWhileTheClusterIsDown() throws Exception {
     clusterIsDown = true;
     try (Log log = new Log()) {
