@@ -15,16 +15,22 @@ import org.jspecify.annotations.Nullable;
 /** A connection from a {@link JtaDataSource}. It keeps its statements from escaping the thread's transaction, and notes their writes. */
 final class JtaConnection {
   private static final String INVALID_STATE = "25000";
+  /** What may precede a keyword. MySQL runs the content of a comment that begins with an exclamation mark, as in a dump. */
+  private static final String GAP = "(?: [\\s;] | /\\*M?!\\d* | /\\*.*?\\*/ | (?:--|\\#)[^\\n]* )*+";
   /** Stops the usual mistake before it has an effect. {@link JointBranch#executed} and the mark notice the other forms afterwards. */
-  private static final Pattern ENDING = Pattern.compile(
-      "\\s*(?:(ROLLBACK\\s+(?:\\w+\\s+)?TO)|ROLLBACK|COMMIT|END|ABORT|PREPARE\\s+TRANSACTION)\\b", Pattern.CASE_INSENSITIVE);
+  private static final Pattern ENDING = keywords("~ ( (ROLLBACK ~ (?:(?:WORK|TRANSACTION) ~)? TO) | ROLLBACK | COMMIT | END | ABORT"
+      + " | PREPARE\\s+TRANSACTION )\\b");
   /** What MySQL and MariaDB refuse in an XA transaction. In a plain one, it commits the earlier work, even if it then fails. */
-  private static final Pattern MYSQL_COMMITTING = Pattern.compile("""
-      (?: \\s | /\\*.*?\\*/ | (?:--|\\#)[^\\n]* )*+
-      ( COMMIT | START | BEGIN(?!\\s+NOT\\b) | LOCK | SET\\s+(?:SESSION\\s+|@@(?:SESSION\\.)?)?AUTOCOMMIT(?!\\s*:?=\\s*(?:0|OFF|FALSE))
-      | CREATE(?!\\s+(?:OR\\s+REPLACE\\s+)?TEMPORARY\\b) | DROP(?!\\s+(?:TEMPORARY|PREPARE)\\b) | ALTER | RENAME | TRUNCATE
+  private static final Pattern MYSQL_COMMITTING = keywords("""
+      ~ (?: SET\\s+STATEMENT\\b [^'"]*? \\bFOR\\b ~ )?+
+      ( COMMIT | START | BEGIN(?!\\s+NOT\\b) | LOCK | SET\\b [^'"]*? (?<![^@]@)\\bAUTOCOMMIT(?=\\s*:?=(?!\\s*(?:0|OFF|FALSE)))
+      | CREATE(?! ~ (?:OR\\s+REPLACE ~)? TEMPORARY\\b) | DROP(?! ~ (?:TEMPORARY|PREPARE)\\b) | ALTER | RENAME | TRUNCATE
       | ANALYZE\\s+(?:TABLES?|LOCAL|NO_WRITE_TO_BINLOG) | CHECK | OPTIMIZE | REPAIR | FLUSH | RESET | CACHE | LOAD\\s+INDEX
-      | GRANT | REVOKE | SET\\s+PASSWORD | INSTALL | UNINSTALL )\\b""", Pattern.CASE_INSENSITIVE | Pattern.COMMENTS | Pattern.DOTALL);
+      | GRANT | REVOKE | SET\\s+PASSWORD | INSTALL | UNINSTALL )\\b""");
+  /** Skips PostgreSQL's quotes and comments to find a further statement. An END may just close a function's BEGIN ATOMIC. */
+  private static final Pattern POSTGRES_TOKEN = keywords("""
+      \\bE' (?: [^'\\\\]++ | \\\\. | '' )*+ ' | '[^']*+' | "[^"]*+" | (?<![\\w$]) (\\$ (?:[\\p{L}_][\\p{L}\\w]*)? \\$) .*? (?-i:\\1)
+      | /\\*.*?\\*/ | --[^\\n]* | (?<separator> ; (?! ~ END\\b) )""");
 
   private final JtaManager manager;
   private final Connection target;
@@ -44,6 +50,11 @@ final class JtaConnection {
     this.target = target;
     this.owner = owner;
     this.proxy = wrap(Connection.class, target, this::onConnection);
+  }
+
+  /** In {@code regex}, a tilde stands for {@link #GAP}. */
+  private static Pattern keywords(String regex) {
+    return Pattern.compile(regex.replace("~", GAP), Pattern.CASE_INSENSITIVE | Pattern.COMMENTS | Pattern.DOTALL);
   }
 
   static Connection inside(JtaTransaction transaction, JointBranch branch) {
@@ -144,13 +155,24 @@ final class JtaConnection {
       throw refuse(owner.transaction, "TRANSACTION_CONTROL: " + committing.group(1) + " would commit the earlier work at "
           + owner.branch.database.service + " by itself: run that statement outside the transaction");
     }
-    Matcher ending = ENDING.matcher(sql);
+    checkNotEnding(owner, sql, 0);
+    if (!owner.branch.database.isMySql() && sql.contains(";")) {
+      for (Matcher token = POSTGRES_TOKEN.matcher(sql); token.find();) {
+        if (token.group("separator") != null) {
+          checkNotEnding(owner, sql, token.end());
+        }
+      }
+    }
+  }
+
+  private static void checkNotEnding(Owner owner, String sql, int start) throws SQLException {
+    Matcher ending = ENDING.matcher(sql).region(start, sql.length());
     if (!ending.lookingAt()) {
       return;
     }
-    if (ending.group(1) == null) {
+    if (ending.group(2) == null) {
       throw refuse(owner.transaction, "TRANSACTION_CONTROL: only the transaction manager may end the transaction: remove the statement "
-          + ending.group().strip());
+          + ending.group(1));
     }
     if (owner.transaction.hasOperations()) {
       throw refuse(owner.transaction, "TRANSACTION_CONTROL: operations do not follow one database's savepoints: add them after the "

@@ -276,12 +276,26 @@ class JtaTest {
   }
 
   @ParameterizedTest
-  @ValueSource(strings = {"COMMIT", " rollback work", "END", "PREPARE  TRANSACTION 'mine'", "SELECT 1; ROLLBACK"})
+  @ValueSource(strings = {"COMMIT", " rollback work", "END", "PREPARE  TRANSACTION 'mine'", "SELECT 1; ROLLBACK",
+      "/* a\n*/ -- b\nCOMMIT", "; COMMIT", "/* a */ ROLLBACK AND CHAIN", "SELECT 1; ROLLBACK; BEGIN",
+      "SELECT '\\', $a$ ' $a$ AS b$c$; COMMIT", "SAVEPOINT s; ROLLBACK TO s; COMMIT", "/* /* noticed afterwards */ */ ROLLBACK"})
   void sqlCannotEndTheTransaction(String sql) throws Exception {
     rollsBack("TRANSACTION_CONTROL", () -> {
       insert(ORDERS, LEDGER);
       failure(SQLException.class, "TRANSACTION_CONTROL", () -> sql(LEDGER, sql));
     });
+  }
+
+  @Test
+  void scriptMayMentionACommit() throws Exception {
+    commit(() -> {
+      insert(ORDERS, LEDGER);
+      sql(LEDGER, """
+          SELECT 'it''s; COMMIT', E'it''s \\'; COMMIT' AS "; COMMIT"; /* ; COMMIT */ -- ; COMMIT
+          CREATE PROCEDURE batch() LANGUAGE plpgsql AS $body$ BEGIN PERFORM $$ $$; COMMIT; END $body$;
+          CREATE FUNCTION one() RETURNS int BEGIN ATOMIC SELECT 1; END""");
+    });
+    assertEquals(List.of(ORDERS, LEDGER), stored());
   }
 
   @Test
@@ -304,12 +318,13 @@ class JtaTest {
     });
   }
 
-  @Test
-  void onlySqlHasSavepointsAndOnlyBeforeOperations() throws Exception {
+  @ParameterizedTest
+  @ValueSource(strings = {"", "/* a */ "})
+  void onlySqlHasSavepointsAndOnlyBeforeOperations(String comment) throws Exception {
     rollsBack("operations do not follow", () -> {
       sql(LEDGER, "SAVEPOINT s");
       jta.operations().add(mail());
-      assertThrows(SQLException.class, () -> sql(LEDGER, "ROLLBACK TO s"));
+      assertThrows(SQLException.class, () -> sql(LEDGER, comment + "ROLLBACK TO s"));
     });
     commit(() -> {
       jta.dataSource(AUDIT).getConnection().createStatement().executeBatch();
@@ -317,7 +332,7 @@ class JtaTest {
       insert(ORDERS, LEDGER);
       sql(LEDGER, "SAVEPOINT s");
       assertThrows(SQLException.class, () -> insert(LEDGER));
-      sql(LEDGER, "ROLLBACK TO SAVEPOINT s");
+      sql(LEDGER, "ROLLBACK " + comment + "TO SAVEPOINT s");
     });
     assertEquals(List.of(ORDERS, LEDGER), stored());
   }
@@ -563,7 +578,8 @@ class JtaTest {
     use(LEDGER, MARIA);
     for (String sql : List.of("TRUNCATE missing", "START TRANSACTION", "begin", "LOCK TABLES item READ", "DROP TABLE IF EXISTS missing",
         "CREATE TABLE IF NOT EXISTS item (id int)", "ALTER TABLE item COMMENT ''", "ANALYZE TABLE item", "SET autocommit = 1",
-        "/* a\n*/ -- b\n# c\nCOMMIT")) {
+        "/* a\n*/ -- b\n# c\nCOMMIT", "/* a */ ROLLBACK", "/*!40000 ALTER TABLE item DISABLE KEYS */", "SET LOCAL autocommit = 1",
+        "SET STATEMENT lock_wait_timeout = 1 FOR TRUNCATE missing", "SET foreign_key_checks = 1, @@autocommit = 1")) {
       rollsBack("TRANSACTION_CONTROL", () -> {
         insert(LEDGER, MARIA);
         failure(SQLException.class, "TRANSACTION_CONTROL", () -> sql(MARIA, sql));
@@ -572,7 +588,10 @@ class JtaTest {
     commit(() -> {
       insert(LEDGER, MARIA);
       for (String sql : List.of("CREATE TEMPORARY TABLE scratch (n int)", "create or replace temporary table scratch (n int)",
-          "BEGIN NOT ATOMIC DELETE FROM scratch; END", "/* drop */ DROP  TEMPORARY TABLE scratch", "SET autocommit = 0")) {
+          "BEGIN NOT ATOMIC DELETE FROM scratch; END", "/* drop */ DROP  TEMPORARY TABLE scratch", "SET autocommit = 0",
+          "CREATE /*!32302 TEMPORARY */ TABLE scratch (n int)", "DROP /*!40005 TEMPORARY */ TABLE scratch", "-- drop\nSELECT 1",
+          "SET @autocommit = @@autocommit, @note = 'autocommit = 1'",
+          "SET STATEMENT lock_wait_timeout = 1 FOR SELECT 'for drop' FROM item FOR UPDATE", "/* a */ ".repeat(20_000) + "SELECT 1")) {
         sql(MARIA, sql);
       }
     });
