@@ -111,7 +111,15 @@ final class Nodes {
 
   /** Like {@link #cluster}, but identifies every endpoint anew. */
   String askForCluster(long waitMillis) throws IOException, InterruptedException {
-    return settle(discover(waitMillis));
+    try {
+      return settle(discover(waitMillis));
+    } catch (AssentException mixed) { // requests skip an endpoint that has been reassigned, so that is no reason to give up the cluster
+      String known = settle("");
+      if (known.isEmpty()) {
+        throw mixed;
+      }
+      return known;
+    }
   }
 
   private synchronized String settle(String discovered) {

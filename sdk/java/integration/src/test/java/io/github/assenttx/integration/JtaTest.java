@@ -661,6 +661,24 @@ class JtaTest {
   }
 
   @Test
+  void probeRecoversThoughOneEndpointIsReassigned() throws Exception {
+    String own = fixture.servers.coordinator.url();
+    try (TestCoordinator stranger = TestCoordinator.start()) {
+      InterruptingClient http = new InterruptingClient();
+      Assent client = Assent.builder().endpoints(own, stranger.url()).httpClient(http).build();
+      jta = JtaManager.builder(() -> client).database(ORDERS, pools.get(ORDERS)).database(LEDGER, pools.get(LEDGER)).build();
+      managers.add(jta);
+      http.route = url -> URI.create(own + url.getRawPath());
+      pools.get(LEDGER).before("probe_joint", connection -> {
+        throw new SQLException("the agent has not created the function yet", "42883");
+      });
+      assertFalse(jta.probe().get(LEDGER).allowsCommits());
+      http.route = url -> url;
+      assertEquals(new ProbeResult(true, null), jta.probe().get(LEDGER));
+    }
+  }
+
+  @Test
   void firstJointCommitProbes() throws Exception {
     jta = manager(ORDERS, LEDGER);
     commit(() -> insert(ORDERS, LEDGER));
