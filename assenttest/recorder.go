@@ -240,7 +240,7 @@ func decodeSubmission(q *http.Request) (t *recorded, local bool, _ error) {
 	if err := json.NewDecoder(q.Body).Decode(&body); err != nil {
 		return nil, false, fmt.Errorf("decode the submission: %w", err)
 	}
-	if len(body.Operations) == 0 {
+	if len(body.Operations) == 0 && (body.DecidedBy == nil || body.Key == nil) {
 		return nil, false, errors.New("the transaction has no operations")
 	}
 	t = &recorded{submission: assent.Submission{ID: body.ID, Labels: body.Labels, IdempotencyKey: body.Key}}

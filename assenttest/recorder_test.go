@@ -74,6 +74,17 @@ func TestRecorderListsACommitOnce(t *testing.T) {
 	}
 }
 
+func TestRecorderAcceptsALocalCommitWithOnlyAKey(t *testing.T) {
+	r, keyed := assenttest.NewRecorder(t), assent.Submission{IdempotencyKey: new("order/1")}
+	var first, second localWork
+	if _, err := r.Client.Commit(t.Context(), first.tx(), keyed); err != nil || first.ended != "committed" {
+		t.Errorf("the order is %s: %v", first.ended, err)
+	}
+	if _, err := r.Client.Commit(t.Context(), second.tx(), keyed); !errors.As(err, new(*assent.ReplayedError)) || second.ended != "rolled back" {
+		t.Errorf("its duplicate is %s: %v", second.ended, err)
+	}
+}
+
 func TestRecorderOmitsWhatDoesNotCommit(t *testing.T) {
 	r := assenttest.NewRecorder(t)
 	failing := localWork{commitErr: errors.New("serialization failure")}

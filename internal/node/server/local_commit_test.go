@@ -59,3 +59,20 @@ func TestInvalidDecidedByNamesItsField(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyALocalCommitWithAKeyInItsBodyNeedsNoOperations(t *testing.T) {
+	s := newServer(t, &fake{submit: func(context.Context, wire.Submission) (wire.Transaction, error) {
+		return wire.Transaction{ID: someID, State: "preparing", Mark: "SELECT 1"}, nil
+	}}, Limits{})
+	for body, want := range map[string]string{
+		`{"decided_by":{"service":"shop"},"idempotency_key":"k"}`:  "SELECT 1",
+		`{"decided_by":{"service":"shop"},"idempotency_key":""}`:   `"idempotency_key"`,
+		`{"decided_by":{"service":"shop"},"idempotency_key":null}`: "EMPTY_OPERATIONS",
+		`{"decided_by":{"service":"shop","locks":[{"key":"k"}]}}`:  "EMPTY_OPERATIONS",
+		`{"idempotency_key":"k"}`:                                  "EMPTY_OPERATIONS",
+	} {
+		if w := send(t, s, http.MethodPost, "/v1/transactions", body); !strings.Contains(w.Body.String(), want) {
+			t.Errorf("%s: %s, want %s", body, w.Body, want)
+		}
+	}
+}

@@ -197,7 +197,7 @@ rejections:
       http: 400
       grpc: INVALID_ARGUMENT
       summary: a transaction without operations
-      doc: Send at least one operation.
+      doc: Send at least one operation. Only a local commit with an `idempotency_key` in its body needs none.
     - code: TOO_MANY_OPERATIONS
       http: 400
       grpc: INVALID_ARGUMENT

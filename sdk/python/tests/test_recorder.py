@@ -95,6 +95,13 @@ def test_django_example_pays_only_for_an_order(notes: Callable[[], list[str]], m
     assert (notes(), [each.idempotency_key for each in recorder.submissions]) == (["order"], ["cart/1"])
 
 
+def test_key_needs_no_operation(engine: Engine) -> None:
+    with Recorder() as recorder, Session(engine) as session:
+        commit(recorder, session, "shop-db", idempotency_key="order/1")
+        with pytest.raises(Replayed):
+            commit(recorder, session, "shop-db", idempotency_key="order/1")
+
+
 def test_other_calls_are_rejected() -> None:
     with Recorder() as recorder, pytest.raises(UsageError, match="only local commits"):
         recorder.submit([pay()])

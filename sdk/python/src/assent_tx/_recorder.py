@@ -69,7 +69,7 @@ class _Rehearsal(LocalCommit):
 
     async def _submit(self, operations: list[Operation], options: dict[str, Any]) -> View:
         key = key_of(options)
-        if not operations:
+        if not operations and not key:
             raise Rejected("EMPTY_OPERATIONS", "the transaction has no operations", {"field": "operations"})
         self._recorded = Recorded(self._service, snapshot(operations), key, dict(options.get("labels") or {}))
         if holder := self._recording.by_key.get(key):

@@ -87,7 +87,6 @@ class JtaListenerTest {
         Await.equal(List.of("acknowledged", "acknowledged"), () -> DELIVERIES);
         assertEquals(List.of("5"), orders.query("SELECT cents FROM purchase"));
         assertEquals(List.of("5"), ledger.query("SELECT cents FROM entry"));
-        Await.equal(List.of("receipt 1"), () -> fixture.actions);
       }
     }
   }

@@ -328,19 +328,42 @@ class JtaSpringTest {
 
   @Test
   void duplicateArrivesUnwrapped() throws Exception {
-    checkout.placeOnce("order/" + id, id, 5);
-    assertThrows(ReplayedException.class, () -> checkout.placeOnce("order/" + id, id, 6));
+    TxOptions options = TxOptions.defaults().idempotencyKey("order/" + id);
+    Operation receipt = Operation.action("shop", "mail", "receipt " + id).afterCommit();
+    methods.plain(() -> {
+      checkout.place(id, 5);
+      commits.add(options, receipt);
+    });
+    assertThrows(ReplayedException.class, () -> methods.plain(() -> {
+      checkout.place(id, 6);
+      commits.add(options, receipt);
+    }));
     Await.equal(true, () -> fixture.actions.contains("receipt " + id));
     assertEquals(List.of("5"), orders.query("SELECT cents FROM purchase WHERE id = " + id));
     assertEquals(List.of("5"), ledger.query("SELECT cents FROM entry WHERE id = " + id));
   }
 
   @Test
-  void listenerWithoutOperationsStoresTheMessageId() throws Exception {
+  void keyNeedsNoOperation() throws Exception {
+    String key = "order/" + id;
     rollsBack(RejectedException.class, () -> methods.plain(() -> {
       checkout.place(id, 5);
-      commits.add(TxOptions.defaults().idempotencyKey("order/" + id));
+      commits.add(TxOptions.defaults());
     }));
+    rollsBack(IllegalStateException.class, () -> methods.plain(() -> {
+      checkout.placeOnce(key, id, 4);
+      commits.beforeCommit(ready -> {
+        throw new IllegalStateException("fails while it holds the key");
+      });
+    }));
+    checkout.placeOnce(key, id, 5);
+    assertThrows(ReplayedException.class, () -> checkout.placeOnce(key, id, 6));
+    assertEquals(List.of("5"), orders.query("SELECT cents FROM purchase WHERE id = " + id));
+    assertEquals(List.of("5"), ledger.query("SELECT cents FROM entry WHERE id = " + id));
+  }
+
+  @Test
+  void tableOfMessageIdsDiscardsADuplicate() throws Exception {
     ledger.query("CREATE TABLE IF NOT EXISTS received (id bigint PRIMARY KEY)");
     for (long cents : List.of(5L, 6L)) {
       methods.plain(() -> {

@@ -1,6 +1,5 @@
 package io.github.assenttx.jtashop;
 
-import io.github.assenttx.Operation;
 import io.github.assenttx.TxOptions;
 import io.github.assenttx.jtashop.ledger.Entries;
 import io.github.assenttx.jtashop.ledger.Entry;
@@ -30,6 +29,6 @@ public class Checkout {
   @Transactional(rollbackFor = Exception.class)
   public void placeOnce(String key, long id, long cents) {
     place(id, cents);
-    commits.add(TxOptions.defaults().idempotencyKey(key), Operation.action("shop", "mail", "receipt " + id).afterCommit());
+    commits.add(TxOptions.defaults().idempotencyKey(key));
   }
 }
