@@ -179,3 +179,26 @@ func TestAgentWithoutCheckRegistersBesidePendingLocalCommit(t *testing.T) {
 		t.Errorf("with a current agent again: %+v, %v; want committed", got, err)
 	}
 }
+
+func TestArchivedLocalCommitWithoutOperationsHoldsItsKey(t *testing.T) {
+	s := startArchiving(t, 2, true)
+	s.registerDecider(t, "shop", shopIdentity, localcommit.Committed)
+	order := wire.Submission{ID: s.oldIDFor(orderKey), DecidedBy: &wire.DecidedBy{Service: "shop", IdleTimeout: time.Hour}}
+	_, err := s.driver.Submit(t.Context(), order)
+	wantCode(t, err, reason.EmptyOperations)
+
+	order.IdempotencyKey = orderKey
+	first := s.wantMark(t, order)
+	if _, err := s.driver.Commit(t.Context(), first.ID, wire.WaitCompleted); err != nil {
+		t.Fatal(err)
+	}
+	s.awaitArchived(first.ID)
+	s.restart()
+	for _, order.ID = range []string{first.ID, ""} {
+		if got, err := s.driver.Submit(t.Context(), order); err != nil || got.ID != first.ID || !got.Replayed || got.Mark != "" || got.OnlyRead() {
+			t.Errorf("with the id %q: got %+v, %v; want the replay of a write", order.ID, got, err)
+		}
+	}
+	_, err = s.driver.Submit(t.Context(), localOrder())
+	wantCode(t, err, reason.IdempotencyKeyConflict)
+}
