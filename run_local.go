@@ -17,9 +17,8 @@ import (
 // RunLocal calls f, and then commits like Commit. f does its work in the local transaction, and any code that gets f's
 // context can call Add. If f returns an error or panics, the local transaction is rolled back.
 //
-// The operations of s come first. If there are no operations at all and s has no idempotency key, only the local
-// transaction commits, and s is not submitted. On MySQL and MariaDB, the application needs the privilege
-// CREATE TEMPORARY TABLES.
+// The operations of s come first. If there are no operations at all, only the local transaction commits, and s is not
+// submitted. On MySQL and MariaDB, the application needs the privilege CREATE TEMPORARY TABLES.
 func (c *Client) RunLocal(ctx context.Context, local LocalTx, s Submission, f func(context.Context) error) error {
 	call, err := c.newLocalCall(local, s)
 	if err != nil {
@@ -28,7 +27,7 @@ func (c *Client) RunLocal(ctx context.Context, local LocalTx, s Submission, f fu
 	if err := call.collect(ctx, f); err != nil {
 		return err
 	}
-	if len(call.submission.Operations) > 0 || call.submission.IdempotencyKey != nil {
+	if len(call.submission.Operations) > 0 {
 		_, err := call.commit(ctx)
 		return err
 	}

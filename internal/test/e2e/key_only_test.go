@@ -49,10 +49,10 @@ func (l *keyOnlyListener) receive(ctx context.Context, key string) error {
 	if err != nil {
 		return err
 	}
-	err = l.client.RunLocal(ctx, assent.Local("shop", tx), assent.Submission{IdempotencyKey: &key}, func(ctx context.Context) error {
-		_, err := tx.ExecContext(ctx, "INSERT INTO received VALUES ($1)", key)
-		return err
-	})
+	if _, err := tx.ExecContext(ctx, "INSERT INTO received VALUES ($1)", key); err != nil {
+		return errors.Join(err, tx.Rollback())
+	}
+	_, err = l.client.Commit(ctx, assent.Local("shop", tx), assent.Submission{IdempotencyKey: &key})
 	if errors.As(err, new(*assent.ReplayedError)) {
 		return nil
 	}
