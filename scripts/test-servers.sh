@@ -32,6 +32,7 @@ run_part() {
 		local -x ASSENT_TEST_POSTGRESQL=$servers/$part/bin
 		run ./internal/test/support/pgtest ./internal/agent/postgres ./internal/test/transitions
 		run ./participant ./internal/test/integration/reservations ./internal/test/integration/local ./internal/test/integration/own ./internal/test/integration/guards ./internal/test/integration/plaintx -skip MySQL
+		run ./internal/test/integration/joint
 		run ./internal/test/integration/plainsql -run PostgreSQL
 		run ./internal/declare -run WithServer
 		run -tags integration,deep ./internal/test/e2e -run '^Test(DatabaseFailover|DatabaseRestore|LocalCommitsStayAtomic)/postgres'
@@ -40,6 +41,7 @@ run_part() {
 		local -x ASSENT_TEST_MYSQL=$servers/$part
 		run ./internal/test/support/mysqltest ./internal/agent/mysql ./internal/test/transitions
 		run ./participant ./internal/test/integration/reservations ./internal/test/integration/local ./internal/test/integration/plaintx -run MySQL
+		run ./internal/test/integration/joint -run 'MySQL|CleanUpOfMarks'
 		run ./internal/declare -run WithServer
 		run -tags integration,deep ./internal/test/e2e -run '^Test(DatabaseFailover|DatabaseRestore|LocalCommitsStayAtomic)/mysql'
 		run_tagged ./internal/test/integration/own ./internal/test/integration/guards ./internal/test/integration/plainsql ./examples/conformance/client ./internal/test/integration/sdks -run '^TestMySQL'

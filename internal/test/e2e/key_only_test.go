@@ -107,9 +107,9 @@ func (l *keyOnlyListener) failOver(ctx context.Context) (killed *serveproc.Proce
 
 func TestLocalCommitWithOnlyAKeyWritesOnce(t *testing.T) {
 	t.Parallel()
+	c := newCluster(t, 1) // which may have to build the binary first
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	c := newCluster(t, 1)
 	c.start(ctx)
 	l := newKeyOnlyListener(ctx, t, c.Cluster)
 
