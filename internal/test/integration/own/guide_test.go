@@ -116,8 +116,8 @@ func TestGuideShowsThisCode(t *testing.T) {
 	overGRPC, err := os.ReadFile("join_grpc_test.go")
 	testkit.NoError(t, err)
 	blocks := strings.Split(string(guide), "```go\n")[1:]
-	if len(blocks) != 6 {
-		t.Fatalf("the guide has %d blocks of Go, want 6", len(blocks))
+	if len(blocks) != 8 {
+		t.Fatalf("the guide has %d blocks of Go, want 8", len(blocks))
 	}
 	for _, block := range blocks {
 		if code, _, _ := strings.Cut(block, "```"); !strings.Contains(string(source)+string(gorm)+string(overGRPC), code) {
