@@ -66,8 +66,9 @@ public final class JtaBenchmark {
       benchmark.run(coordinator, first, second);
       benchmark.audit(debited, -1);
       benchmark.audit(credited, 1);
+      String marks = "SELECT count(*) FROM assent_local.decision"; // on both servers, because Spring's arguments do not fix the decider
       System.out.printf("%nThe audit has passed: both servers show %d transfers, and nothing is prepared. %d marks are left.%n",
-          benchmark.committed, Server.query(debited, "SELECT count(*) FROM assent_local.decision").getFirst());
+          benchmark.committed, Server.query(debited, marks).getFirst() + Server.query(credited, marks).getFirst());
     }
     System.exit(0); // Narayana's threads would keep the process alive
   }
