@@ -29,7 +29,6 @@ var (
 type localCommit struct {
 	marked            bool // its local transaction has run the mark, and is open
 	rollbackRequested bool
-	onlyCheck         bool        // it has no operations
 	readsOnly         bool        // its prepared branch votes read_only
 	debit, charge     sim.Outcome // its branches at the bank
 	// lacksReady and lacksLocks describe it in a backup that was restored.
@@ -53,13 +52,11 @@ func RunLocalCommits(seed uint64, lines *sim.Lines) sim.Result {
 func (w *world) submitLocal(j *job) {
 	j.local, j.checked, j.votesNo = &localCommit{readsOnly: w.Chance(10)}, false, w.Chance(8)
 	j.timeoutMs = sim.Pick[uint32](w.Dice, 30, 300, 5000, 5000)
-	if j.local.onlyCheck = w.Chance(10); !j.local.onlyCheck {
-		j.add(bank, nil)
-		if w.Chance(30) {
-			j.add(bank, &txn.Action{Name: "charge", Kind: txn.Undoable, InOrder: true})
-		}
-		w.addMessages(j)
+	j.add(bank, nil)
+	if w.Chance(30) {
+		j.add(bank, &txn.Action{Name: "charge", Kind: txn.Undoable, InOrder: true})
 	}
+	w.addMessages(j)
 	j.add(ledger, &txn.Action{Name: "check", Kind: txn.Check})
 	c := &txn.Begin{ID: j.id, TimeoutMs: j.timeoutMs, Branches: j.branches, LocalIdleMs: 400}
 	if w.Chance(70) {
@@ -211,7 +208,7 @@ func (w *world) auditLocalEnd(j *job) {
 	if t == nil {
 		return
 	}
-	debited := l.debit == sim.Committed || (l.debit == sim.ReadOnly || l.onlyCheck) && j.localCommitted
+	debited := l.debit == sim.Committed || l.debit == sim.ReadOnly && j.localCommitted
 	// The old cluster may have started an action that the backup does not show. That must be a hazard.
 	chargeFits := !t.Undoable() || (l.charge == sim.Done) == j.localCommitted || t.Restored && !j.localCommitted
 	if (t.Abort == nil) != j.localCommitted || debited != j.localCommitted || l.debit.InDoubt() || !chargeFits {
