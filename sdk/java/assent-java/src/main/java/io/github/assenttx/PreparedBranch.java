@@ -71,7 +71,7 @@ final class PreparedBranch {
     }
   }
 
-  /** Asks the database how somebody else has ended the branch. */
+  /** Asks the database how an agent or an operator has ended the branch. */
   private static Fate status(Connection connection, String xid) throws SQLException {
     Deadline deadline = Deadline.after(AGENT_TIMEOUT);
     String status;
