@@ -27,6 +27,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/node/history"
 	"github.com/assent-tx/assent/internal/node/replog"
+	"github.com/assent-tx/assent/internal/sdk/testcluster"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -51,7 +52,7 @@ func Start(t testing.TB) *Coordinator {
 		Data: t.TempDir(), Name: "test", HTTP: "127.0.0.1:0",
 		Logger: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})),
 		Node:   driver.Config{LowSpace: func() bool { return false }},
-		Log:    replog.Config{OnFatal: func(err error) { fatal <- err }},
+		Log:    replog.Config{ClusterID: testcluster.NewID(), OnFatal: func(err error) { fatal <- err }},
 
 		History: history.Config{MaxAge: history.DefaultMaxAge, MaxBytes: 64 << 20},
 	})
@@ -89,6 +90,8 @@ func Start(t testing.TB) *Coordinator {
 // the URL of the handler's root and describes the service. A participant.Participant provides both:
 //
 //	c.Register("ledger", p.Handler(), p.Registration)
+//
+// Several tests may use the participant's database, unless its dialect is PostgreSQLPrepared or MySQLPrepared.
 //
 // A nil registration means /prepare, /commit, /rollback and /status, with no capabilities.
 func (c *Coordinator) Register(service string, handler http.Handler, registration func(baseURL string) participant.Registration) {

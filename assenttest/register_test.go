@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	_ "modernc.org/sqlite"
@@ -79,6 +80,24 @@ func TestRealAndFakeServicesShareATransaction(t *testing.T) {
 		if err := db.QueryRowContext(t.Context(), `SELECT copies FROM item`).Scan(&left); err != nil {
 			t.Fatal(err)
 		}
+	}
+}
+
+func TestCoordinatorsMayShareAServicesDatabase(t *testing.T) {
+	for name, boundTo := range map[string]string{"a new database": "", "the database of a developer's node": strings.Repeat("d", 32)} {
+		t.Run(name, func(t *testing.T) {
+			p, db := openStock(t)
+			if _, err := db.ExecContext(t.Context(), `INSERT INTO assent_cluster (cluster) SELECT ?1 WHERE ?1 <> ''`, boundTo); err != nil {
+				t.Fatal(err)
+			}
+			for range 2 {
+				c := assenttest.Start(t)
+				c.Register("stock", p.Handler(), p.Registration)
+				if _, err := submit(t, c, 0, "book", "stock"); err != nil {
+					t.Fatal(err)
+				}
+			}
+		})
 	}
 }
 

@@ -71,8 +71,6 @@ type actionsOnly struct{ actions ActionResource }
 
 func (r actionsOnly) actionResource() ActionResource { return r.actions }
 
-func (r actionsOnly) noteKey() { noteKey(r.actions) }
-
 func (r actionsOnly) Identity() string { return identityOf(r.actions) }
 
 func (actionsOnly) Prepare(context.Context, *Call) (Vote, error) {
@@ -111,8 +109,6 @@ func (p *Participant) actionResource() ActionResource {
 	}
 	return &sqlActions{p: p, infos: infos}
 }
-
-func (s *sqlActions) noteKey() { s.p.noteKey() }
 
 var errUnknownAction = errors.New("the service has no such action, or the action does not support this phase")
 

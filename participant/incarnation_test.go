@@ -14,7 +14,7 @@ import (
 
 const (
 	eraCluster     = "00112233445566778899aabbccddeeff"
-	strangeCluster = "ff112233445566778899aabbccddeeff"
+	strangeCluster = "ff112233445566777e577e577e577e57" // a test cluster, which the binding admits
 )
 
 // asOf sets a call's cluster and incarnation.

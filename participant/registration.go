@@ -63,6 +63,8 @@ type Registration struct {
 	// bound returns the only cluster that may use the service. If it is nil or returns "", any cluster may
 	// use the service.
 	bound func(context.Context) (string, error)
+	// admitsTests exempts the clusters of package assenttest from bound.
+	admitsTests bool
 }
 
 // Declaration describes the parameters of an operation, and the locks that follow from them.
@@ -162,6 +164,7 @@ func (p *Participant) Registration(baseURL string) Registration {
 		endpoints.Params, endpoints.Locks = maps.Clone(p.cfg.Actions[name].Params), slices.Clone(p.cfg.Actions[name].Locks)
 		r.Actions[name] = endpoints
 	}
+	r.admitsTests = !p.cfg.Dialect.native
 	r.bound = func(ctx context.Context) (string, error) {
 		return p.branches.BoundTo(p.mayOverflow(ctx, PhaseStatus)) // commits may be waiting for the registration
 	}

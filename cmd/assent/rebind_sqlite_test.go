@@ -9,7 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/protocol/signature"
 	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
@@ -32,7 +31,7 @@ func TestSQLiteRebindRejectsBadInput(t *testing.T) {
 	}
 }
 
-// The coordinator of a service with a key is lost while a branch is prepared, and a new one starts on an empty volume.
+// The coordinator of a service is lost while a branch is prepared, and a new one starts on an empty volume.
 func testHandlerJoinsANewClusterOnlyAfterARebind(t *testing.T, kind, dsn string, dialect participant.Dialect) {
 	const lost = "c0ffee00c0ffee00c0ffee00c0ffee00"
 	db, err := sql.Open(strings.Replace(kind, "postgres", "pgx", 1), dsn)
@@ -41,7 +40,6 @@ func testHandlerJoinsANewClusterOnlyAfterARebind(t *testing.T, kind, dsn string,
 	p, err := participant.New(t.Context(), participant.Config{
 		Isolation: sql.LevelSerializable,
 		Service:   "shop", DB: db, Dialect: dialect, Handler: agreeable{}, Logger: slog.New(slog.DiscardHandler),
-		Keys: []string{signature.NewClusterKey().Derive("shop").Text()},
 	})
 	testkit.NoError(t, err)
 	t.Cleanup(p.Close)

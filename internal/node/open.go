@@ -138,7 +138,8 @@ func (m *Node) nodeConfig(shards uint32) driver.Config {
 func (m *Node) logConfig(f cluster.BootstrapInfo) replog.Config {
 	c := m.cfg.Log
 	c.Dir, c.NodeID, c.Logger = m.cfg.Data, m.cfg.Name, m.cfg.Logger
-	c.ClusterID, c.Incarnation, c.Founders, c.Replicas, c.Join = f.Cluster, f.Incarnation, f.Founders, f.Replicas, f.Join
+	c.ClusterID = cmp.Or(f.Cluster, c.ClusterID)
+	c.Incarnation, c.Founders, c.Replicas, c.Join = f.Incarnation, f.Founders, f.Replicas, f.Join
 	c.Voters, c.Grown = f.Voters, f.GrownTo == f.Shards
 	c.Observer = replog.Observer{Append: m.metrics.Appended, Snapshot: m.metrics.Snapshotted}
 	c.MaxOpenFiles = m.files.tables

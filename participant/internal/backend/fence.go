@@ -61,8 +61,8 @@ func (b *Backend) bind(ctx context.Context, cluster string) error {
 	})
 }
 
-// boundTo returns the cluster that the database is bound to, or "".
-func (b *Backend) boundTo(ctx context.Context) (cluster string, err error) {
+// BoundTo returns the cluster that the database is bound to, or "".
+func (b *Backend) BoundTo(ctx context.Context) (cluster string, err error) {
 	err = b.DB.OnServer(ctx, func(conn *sql.Conn) error {
 		return conn.QueryRowContext(ctx, `SELECT cluster FROM assent_cluster`).Scan(&cluster)
 	})

@@ -31,7 +31,7 @@ func (b *Backend) JointMarks() JointMarks {
 func (m JointMarks) scopePattern(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, m.b.CallTimeout)
 	defer cancel()
-	cluster, err := m.b.boundTo(ctx)
+	cluster, err := m.b.BoundTo(ctx)
 	return joint.Database{Cluster: cluster, Service: m.b.Service, Identity: m.b.Identity}.ScopePrefix() + "%", err
 }
 

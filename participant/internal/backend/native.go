@@ -27,5 +27,3 @@ func (n Native) Bind(ctx context.Context, cluster, transaction string) error {
 	}
 	return n.b.bind(ctx, cluster)
 }
-
-func (n Native) BoundTo(ctx context.Context) (string, error) { return n.b.boundTo(ctx) }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/protocol/outcome"
 	"github.com/assent-tx/assent/internal/sdk/agentlink"
+	"github.com/assent-tx/assent/internal/sdk/testcluster"
 	"github.com/assent-tx/assent/participant/internal/localtx"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 	"github.com/assent-tx/assent/participant/internal/sqlite"
@@ -185,21 +186,13 @@ func (b *Backend) preparedRows(ctx context.Context, query string, args ...any) (
 // AgeMs is the time since a Unix time in milliseconds, by this process's clock.
 func AgeMs(sinceMs int64) int64 { return max(time.Now().UnixMilli()-sinceMs, 0) }
 
-// Bind binds the database only if the service has a key. A node that starts on an empty volume founds a new cluster with
-// the same signing keys, but without the old cluster's decisions and idempotency keys. A service without a key is usually
-// in development, where starting over must not need a rebind.
+// Bind protects against a node that starts on an empty volume. Such a node founds a new cluster, which lacks the old
+// cluster's decisions and idempotency keys, and would run a repeated request again.
 //
 // A coordinator names its cluster in every call, so a call without one is the program's own.
 func (d Plain) Bind(ctx context.Context, cluster, _ string) error {
-	if !d.B.HasKey.Load() || cluster == "" {
+	if cluster == "" || testcluster.Is(cluster) {
 		return nil
 	}
 	return d.B.bind(ctx, cluster)
-}
-
-func (d Plain) BoundTo(ctx context.Context) (string, error) {
-	if !d.B.HasKey.Load() {
-		return "", nil
-	}
-	return d.B.boundTo(ctx)
 }

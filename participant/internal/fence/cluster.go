@@ -34,7 +34,8 @@ func (b *ClusterBinding) Check(ctx context.Context, cluster string, bind func(ct
 	}
 	b.cluster.Store(&bound)
 	if cluster != bound {
-		return fmt.Errorf("%w: this database serves %s, but the call is from %s", protocol.ErrCluster, bound, cluster)
+		return fmt.Errorf("%w: this database serves %s, but the call is from %s; if the former is permanently gone, see assent agent rebind",
+			protocol.ErrCluster, bound, cluster)
 	}
 	return nil
 }

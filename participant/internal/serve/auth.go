@@ -82,9 +82,6 @@ func parseKeys(texts []string) (keys []signature.Key, err error) {
 	return keys, nil
 }
 
-// HasKey reports whether calls must be signed.
-func (d *Authenticator) HasKey() bool { return d.keys != nil }
-
 // WarnIfOpen logs a warning, once, if all calls are accepted.
 func (d *Authenticator) WarnIfOpen() {
 	if d.keys == nil && len(d.names) == 0 {
