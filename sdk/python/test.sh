@@ -12,11 +12,11 @@ ruff check .
 ruff format --check .
 
 runs='participant:django participant:sqlalchemy-async client:sqlalchemy client:sqlalchemy-async'
-with_oldest='django_counters django_signals local_commit private_members sqlalchemy'
+with_oldest='django_counters django_signals local_commit other_databases private_members sqlalchemy'
 if [ "${ASSENT_TEST_MATRIX:-}" = whole ]; then
 	runs="participant:sqlalchemy $runs client:django"
 	with_oldest='branch_savepoints client differential_sqlalchemy failures local_commit local_work lock_waits private_members'
-	with_oldest="$with_oldest recorder reserve_first savepoints scenarios sqlalchemy stop"
+	with_oldest="$with_oldest other_databases recorder reserve_first savepoints scenarios sqlalchemy stop"
 	with_oldest="$with_oldest differential_django django_blocks django_counters django_signals"
 fi
 

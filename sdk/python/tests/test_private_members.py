@@ -60,6 +60,7 @@ SQLALCHEMY = [
     (Session, "dispatch", "finds after_commit listeners, and runs those of a rollback"),
     (transaction, "_prepare_impl", "runs the first half of commit() before a branch is prepared"),
     (transaction, "_connections", "lets a branch's session wait for the outcome without its connection"),
+    (transaction, "_connections", "finds the other binds of a local commit, and commits them first"),
     (transaction, "_connection_for_bind", "lends reserve_first's connection to the session"),
     (lambda: engine().pool, "_max_overflow", "finds the size of the pool"),
     (lambda: engine().pool, "_do_get", "waits for a connection in another thread than the checkout's"),

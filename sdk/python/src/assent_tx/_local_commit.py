@@ -73,6 +73,9 @@ class Deciding(typing.Protocol):
 
     def execute(self, statement: str) -> Sequence[Sequence[Any]]: ...
 
+    def check_binds(self) -> None:
+        """Raise UsageError if `commit` would also commit writes to another database."""
+
     async def commit(self, prepare: Callable[[], Coro[None]], *, rehearsal: bool) -> None:
         """Commit, and call `prepare` after the ORM's own hooks. A rehearsal may be inside a test's transaction."""
 
@@ -142,7 +145,7 @@ class LocalCommit:
         additions = await local.run(lambda: local.added.seal(local.execute))
         if optional and not needs_submission(self._options, additions):
             return
-        await self._check_constraints()
+        await self._check_work()
         operations = [op for addition in additions for op in addition.operations]
         view = await self._submit(operations, merge_options(self._options, additions))
         if callbacks := [addition.before_commit for addition in additions if addition.before_commit]:
@@ -153,6 +156,10 @@ class LocalCommit:
 
     async def _execute(self, statement: str) -> None:
         await self._local.run(lambda: self._local.execute(statement))
+
+    async def _check_work(self) -> None:
+        await self._local.run(self._local.check_binds)
+        await self._check_constraints()
 
     async def _check_constraints(self) -> None:
         if self._local.added.dialect == "postgresql" and not self._protocol.local.late_constraints:
@@ -218,7 +225,7 @@ class LocalCommit:
             if not lacks_savepoint(error):
                 raise
             raise UsageError("before_commit has undone earlier work or ignored an error: all is rolled back") from error
-        await self._check_constraints()
+        await self._check_work()
 
     def _disconnecting(self, expiry: Expiry) -> AbstractContextManager[None]:
         if self._rehearsal:

@@ -194,7 +194,7 @@ class ReserveFirst(LocalCommit):
         self._local.added.check_complete()
         if self._local.added.dialect == "postgresql":
             await self._local.run(self._check_setting)
-        await self._check_constraints()  # it can wait for a row, so it must precede the order request
+        await self._check_work()  # it can wait for a row, so it must precede the order request
         if _needs_order(self._prepared):
             await self._order()
         try:
