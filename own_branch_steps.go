@@ -3,6 +3,7 @@ package assent
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"slices"
@@ -24,10 +25,12 @@ const (
 	connectorHint   = "open OwnDatabase.DB with sql.OpenDB(assent.Connector(c)), where c is the driver's connector"
 )
 
-// ErrStepRolledBack means that an own branch has rolled back to a savepoint from before a step that did more than lock or read.
+// ErrStepRolledBack means that an own branch has rolled back to a savepoint from before a step that did more than lock or read,
+// or from before a call in which the called service has written.
 var ErrStepRolledBack = errors.New(
-	"STEP_ROLLED_BACK: a rollback to a savepoint has undone the work around a step, which cannot be taken back, " +
-		"so the transaction cannot commit: take the step after that work has succeeded " + savepointsGuide)
+	"STEP_ROLLED_BACK: a rollback to a savepoint has undone the work around a step or a called service's write, " +
+		"which cannot be taken back, so the transaction cannot commit: take the step or make the call after that work has succeeded " +
+		savepointsGuide)
 
 var (
 	errStepNotCounted = errors.New(
@@ -48,11 +51,12 @@ const (
 	writingStep stepKind = iota // writes, unless it is rejected
 	maybeRead                   // may only read, which depends on the keys that its services declare
 	branchStep                  // begins an own branch
+	serviceCall                 // a request to another service, which may or may not write
 )
 
 func kindOf(ops []StepOperation) stepKind {
 	for _, op := range ops {
-		if !op.Now || op.Action != "" || slices.ContainsFunc(op.Locks, func(l Lock) bool { return l.Mode != ModeShared }) {
+		if !op.Now || op.Action != "" || slices.ContainsFunc(op.Locks, allowsWrites) {
 			return writingStep
 		}
 	}
@@ -77,17 +81,19 @@ type branchSteps struct {
 	open    bool       // the function runs
 	pending []*stepMarker
 	marked  []*stepMarker
-	markers int   // how many were written, or attempted
-	failure error // of a marker that matters
+	calls   []*stepMarker // constant once the function has returned
+	markers int           // how many were written, or attempted
+	failure error         // of a marker that matters
 }
 
 // stepMarker is one step in one branch. The mutex of steps guards the other fields.
 type stepMarker struct {
 	steps   *branchSteps
-	number  int   // 0 until the marker is written
-	failure error // why it could not be written
-	wrote   bool  // the coordinator has accepted the step, which is no read
-	ended   bool  // the step has returned
+	call    string // the token, if the step is a call
+	number  int    // 0 until the marker is written
+	failure error  // why it could not be written
+	wrote   bool   // the coordinator has accepted the step, which is no read
+	ended   bool   // the step has returned
 }
 
 type branchStepsKey struct{}
@@ -105,7 +111,7 @@ func (s *branchSteps) call(f func(context.Context) error) (needed []int, err err
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		for _, m := range s.marked {
-			if m.wrote || !m.ended {
+			if m.call == "" && (m.wrote || !m.ended) {
 				needed = append(needed, m.number)
 			}
 		}
@@ -116,13 +122,16 @@ func (s *branchSteps) call(f func(context.Context) error) (needed []int, err err
 }
 
 // begin notes a step that is about to be sent. It returns nil if the branch's function has returned.
-func (s *branchSteps) begin() *stepMarker {
+func (s *branchSteps) begin(kind stepKind) *stepMarker {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.open {
 		return nil
 	}
 	m := &stepMarker{steps: s}
+	if kind == serviceCall {
+		m.call, s.calls = rand.Text(), append(s.calls, m)
+	}
 	s.pending = append(s.pending, m)
 	return m
 }
@@ -199,18 +208,15 @@ func (m *stepMarker) end(wrote bool) {
 // stepMarkers has a step's marker in each branch whose rollback could pass the step.
 type stepMarkers []*stepMarker
 
-// beginStep precedes a step's request. Unless it fails, the caller must call end on the result.
+// beginMarkers notes a step in its branches.
 //
 // The step belongs to the open branches that ctx names. If it names none, any branch's function may have taken the step with
 // an outer context, so the step belongs to all. The step of a new branch is the exception: branches that run side by side
 // must not fail each other.
-func (tx *Tx) beginStep(ctx context.Context, kind stepKind) (stepMarkers, error) {
-	if err := tx.err(); err != nil {
-		return nil, err
-	}
+func (tx *Tx) beginMarkers(ctx context.Context, kind stepKind) stepMarkers {
 	var markers stepMarkers
 	add := func(s *branchSteps) {
-		if m := s.begin(); m != nil {
+		if m := s.begin(kind); m != nil {
 			markers = append(markers, m)
 		}
 	}
@@ -227,6 +233,15 @@ func (tx *Tx) beginStep(ctx context.Context, kind stepKind) (stepMarkers, error)
 			add(s)
 		}
 	}
+	return markers
+}
+
+// beginStep precedes a step's request. Unless it fails, the caller must call end on the result.
+func (tx *Tx) beginStep(ctx context.Context, kind stepKind) (stepMarkers, error) {
+	if err := tx.err(); err != nil {
+		return nil, err
+	}
+	markers := tx.beginMarkers(ctx, kind)
 	for _, m := range markers {
 		if kind == maybeRead { // a read needs no marker, so it must neither wait for rows nor be refused
 			m.steps.startMarker(ctx, m)

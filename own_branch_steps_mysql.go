@@ -62,20 +62,26 @@ func (b *xaBranch) checkMarkers(ctx context.Context, needed []int) error {
 	if len(needed) == 0 {
 		return nil
 	}
+	lost, err := b.lostMarkers(ctx, needed)
+	if len(lost) > 0 {
+		return ErrStepRolledBack
+	}
+	return err
+}
+
+func (b *xaBranch) lostMarkers(ctx context.Context, numbers []int) ([]int, error) {
 	if b.markers.lost != nil {
-		return b.markers.lost
+		return nil, b.markers.lost
 	}
 	var count int
 	if err := b.local.QueryRowContext(ctx, b.countQuery()).Scan(&count); err != nil {
-		return err
+		return nil, cmp.Or(explainMisuse(ctx, err), err)
 	}
 	surviving := b.markers.surviving[:min(count, len(b.markers.surviving))]
-	for _, number := range needed {
-		if _, found := slices.BinarySearch(surviving, number); !found {
-			return ErrStepRolledBack
-		}
-	}
-	return nil
+	return slices.DeleteFunc(slices.Clone(numbers), func(number int) bool {
+		_, found := slices.BinarySearch(surviving, number)
+		return found
+	}), nil
 }
 
 // These match the numbers in errors of github.com/go-sql-driver/mysql.

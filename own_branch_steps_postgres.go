@@ -3,6 +3,7 @@ package assent
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -25,14 +26,29 @@ func (*postgresBranch) mark(ctx context.Context, conn contextConn, number int, _
 	return nil
 }
 
+func (b *postgresBranch) lostMarkers(ctx context.Context, numbers []int) (lost []int, err error) {
+	query := fmt.Sprintf(`SELECT coalesce(json_agg(n), '[]')::text FROM unnest(%s) n `+
+		`WHERE current_setting('%s' || n, true) IS DISTINCT FROM 'on'`, sqlArray(numbers), markerSetting)
+	var list []byte
+	if err := b.local.QueryRowContext(ctx, query).Scan(&list); err != nil {
+		return nil, cmp.Or(explainMisuse(ctx, err), err)
+	}
+	err = json.Unmarshal(list, &lost)
+	return lost, err
+}
+
+func sqlArray(numbers []int) string {
+	texts := make([]string, len(numbers))
+	for i, number := range numbers {
+		texts[i] = strconv.Itoa(number)
+	}
+	return "ARRAY[" + strings.Join(texts, ",") + "]"
+}
+
 // checkMarkers returns statements that fail with AS007 unless all these markers have survived.
 func checkMarkers(needed []int) string {
-	numbers := make([]string, len(needed))
-	for i, number := range needed {
-		numbers[i] = strconv.Itoa(number)
-	}
-	return fmt.Sprintf(`SELECT set_config('assent.steps', count(*)::text, true) FROM unnest(ARRAY[%s]) n `+
-		`WHERE current_setting('%s' || n, true) = 'on'; CALL assent_v1.check_steps(%d)`, strings.Join(numbers, ","), markerSetting, len(needed))
+	return fmt.Sprintf(`SELECT set_config('assent.steps', count(*)::text, true) FROM unnest(%s) n `+
+		`WHERE current_setting('%s' || n, true) = 'on'; CALL assent_v1.check_steps(%d)`, sqlArray(needed), markerSetting, len(needed))
 }
 
 // The rest of this file marks steps on a pool without Connector.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 
+	"github.com/assent-tx/assent/internal/sdk/calls"
 	"github.com/assent-tx/assent/internal/sdk/unanswered"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 	"github.com/assent-tx/assent/participant/internal/serve"
@@ -49,6 +50,7 @@ func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if id, ok := TransactionFromContext(r.Context()); ok && r.Header.Get(TransactionHeader) == "" {
 		r = r.Clone(r.Context())
 		r.Header.Set(TransactionHeader, id)
+		calls.Add(r.Header, calls.Begin(r.Context(), id))
 	}
 	resp, err := base.RoundTrip(r)
 	if id := r.Header.Get(TransactionHeader); err == nil && id != "" && resp.Header.Get(serve.UnansweredHeader) == id {
@@ -86,6 +88,7 @@ func (m Middleware) Handler(next http.Handler) http.Handler {
 			serve.Fail(w, http.StatusBadRequest, TransactionHeader+" is not a valid transaction id")
 			return
 		}
+		ctx = calls.WithReceived(ctx, named[0], calls.Parse(r.Header))
 		response := &serve.JoinedResponse{ResponseWriter: w, Transaction: named[0]}
 		defer response.Mark() // in case the service writes nothing
 		w, ctx = response, unanswered.Listen(ctx, named[0], func() { response.Unanswered.Store(true) })

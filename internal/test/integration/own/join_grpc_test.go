@@ -24,7 +24,10 @@ import (
 
 // The caller makes its gRPC call with this context.
 func withTransaction(ctx context.Context, tx *assent.Tx) context.Context {
-	return metadata.AppendToOutgoingContext(ctx, "assent-transaction", tx.ID())
+	for name, values := range tx.Headers() {
+		ctx = metadata.AppendToOutgoingContext(ctx, name, values[0])
+	}
+	return ctx
 }
 
 // The called method passes its own context, and returns the error.
@@ -61,4 +64,8 @@ func (s *system) joinOverGRPC(t *testing.T) {
 	})
 	wantError(t, err, "the caller gives up")
 	s.wantRows(t, id, "Void", 0, 0)
+
+	s.wantOutcomes(t, s.shop, []stepCase{{"a call in a savepoint", undone, rolledBack(func(ctx context.Context, tx *assent.Tx, _ *sql.Tx) error {
+		return call(withTransaction(ctx, tx), "Void")
+	})}})
 }

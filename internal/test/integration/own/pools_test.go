@@ -321,6 +321,7 @@ func (s *system) refusesSteps(t *testing.T, shop assent.OwnDatabase) {
 		{"no step", "", execute(`SAVEPOINT s`, `ROLLBACK TO SAVEPOINT s`)},
 		{"a read", "", rolledBack(forEachRow(read))},
 		{"a lock", "", lock},
+		{"a call for each row", "", forEachRow(calling(t, s.charges()))},
 		{"an action", remedy, book(t)},
 		{"a deferred operation", remedy, pay},
 		{"an immediate operation that turns out to write", remedy, now()},

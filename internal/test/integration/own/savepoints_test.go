@@ -50,6 +50,7 @@ type stepCase struct {
 
 // savepoints runs on PostgreSQL and on MySQL. It needs the service "wallet".
 func (s *system) savepoints(t *testing.T, shop assent.OwnDatabase) {
+	s.callsInSavepoints(t, shop)
 	s.wantOutcomes(t, shop, []stepCase{
 		{"a deferred operation", undone, rolledBack(pay)},
 		{"an immediate write", undone, rolledBack(now(assent.Exclusive("k")))},
