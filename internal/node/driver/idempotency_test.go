@@ -232,3 +232,36 @@ func TestKeyedRetryMayReorderJSONMembers(t *testing.T) {
 		retry(t, s.driver, id)
 	})
 }
+
+func TestBeginThatOnlyReadsFreesItsHeader(t *testing.T) {
+	s, _ := startWithServices(t)
+	reader := newFake(t, "reader")
+	reader.script(func(string) (int, string) { return http.StatusOK, `{"vote":"read_only"}` })
+	s.register(reader, func(spec *wire.ServiceSpec) { spec.Capabilities = []string{"tombstone", "read_only"} })
+	run := func(services ...string) wire.Transaction {
+		t.Helper()
+		begun, err := s.driver.Begin(t.Context(), wire.BeginRequest{IdempotencyKey: orderKey, HeaderKey: true})
+		testkit.NoError(t, err)
+		if begun.Replayed {
+			return begun
+		}
+		for _, service := range services {
+			_, err = s.driver.Enlist(t.Context(), begun.ID, wire.Step{Key: service, Operations: []wire.StepOperation{{Operation: op(service, "k")}}})
+			testkit.NoError(t, err)
+		}
+		committed, err := s.driver.Commit(t.Context(), begun.ID, wire.WaitCompleted)
+		testkit.NoError(t, err)
+		return committed
+	}
+	for _, services := range [][]string{{"reader"}, {"reader"}, nil} {
+		if got := run(services...); got.Replayed || got.State != wire.TxnCommitted {
+			t.Fatalf("a read at %v got %+v", services, got)
+		}
+		wantKeyOutcome(t.Context(), t, s.driver, wire.KeyNoRecord, "")
+	}
+	first := run("reader", "a")
+	if again := run("reader", "a"); first.Replayed || !again.Replayed || again.ID != first.ID {
+		t.Errorf("a write got %+v, and its retry %+v", first, again)
+	}
+	wantKeyOutcome(t.Context(), t, s.driver, wire.KeyCommitted, first.ID)
+}

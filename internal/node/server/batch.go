@@ -73,7 +73,7 @@ type batch struct {
 	meter *meter
 	began time.Time
 
-	idempotency idempotencyHeader
+	keys lineKeys
 
 	wait    time.Duration  // the request's timeout, which is the default for its lines
 	trace   string         // likewise, its trace context
@@ -112,7 +112,7 @@ func (b *batch) serve(m *method, w http.ResponseWriter, r *http.Request) error {
 		return nil
 	}
 	b.wait, b.trace = req.wait, traceOf(r.Header)
-	b.idempotency = r.Header[rest.IdempotencyHeader]
+	b.keys = lineKeys{r.Header[rest.IdempotencyHeader], map[string]int{}}
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	readLines(body, &b.s.limits, func(n int, line []byte, err error) {
@@ -186,6 +186,7 @@ func (b *batch) start(ctx context.Context, n int, text []byte) error {
 		leave()
 		return err
 	}
+	warnings := b.keys.assign(&sub)
 	s.spawn(func() {
 		result := lineResult{line: n, leave: leave}
 		defer func() {
@@ -198,7 +199,7 @@ func (b *batch) start(ctx context.Context, n int, text []byte) error {
 		defer cancel()
 		ctx, forwarding := wire.WithForwarding(ctx)
 		result.response, result.err = s.responses.build(ctx, false, func() (any, error) {
-			out, err := s.submit(ctx, &sub, b.idempotency.ignored(sub.IdempotencyKey, warnHeaderOnBatch))
+			out, err := s.submit(ctx, &sub, warnings)
 			if err != nil {
 				return nil, err
 			}

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/assent-tx/assent/internal/node/server/rest"
@@ -16,13 +17,16 @@ import (
 // keyKeeper is a coordinator that keeps idempotency keys. Services whose names begin with "reader" only read.
 type keyKeeper struct {
 	fake
-	belowLevel bool // derived keys may begin
-	incomplete bool // unknown derived keys cannot be checked
+	keys       sync.Mutex // the lines of a batch run concurrently
+	belowLevel bool       // derived keys may begin
+	incomplete bool       // unknown derived keys cannot be checked
 	holders    map[string]*wire.Transaction
 	ran        []string // the key of each transaction
 }
 
 func (k *keyKeeper) Submit(_ context.Context, s wire.Submission) (wire.Transaction, error) {
+	k.keys.Lock()
+	defer k.keys.Unlock()
 	service := s.Operations[0].Service
 	switch holder := k.holders[s.IdempotencyKey]; {
 	case holder != nil && holder.Branches[0].Service != service:
@@ -45,6 +49,13 @@ func (k *keyKeeper) Submit(_ context.Context, s wire.Submission) (wire.Transacti
 	}
 	k.ran = append(k.ran, s.IdempotencyKey)
 	return t, nil
+}
+
+// Begin commits at once, as a submission to the service "steps".
+func (k *keyKeeper) Begin(ctx context.Context, b wire.BeginRequest) (wire.Transaction, error) {
+	return k.Submit(ctx, wire.Submission{
+		IdempotencyKey: b.IdempotencyKey, HeaderKey: b.HeaderKey, Labels: b.Labels, Operations: []wire.Operation{{Service: "steps"}},
+	})
 }
 
 func (k *keyKeeper) KeyOutcome(_ context.Context, key string) (wire.KeyOutcome, error) {
@@ -88,6 +99,59 @@ func TestHeaderPaysOnce(t *testing.T) {
 	expect("k", "other", "a", wantConflict)
 	expect("k", "reader", "a", wantConflict)
 	k.wantRan(t, "k")
+}
+
+func TestHeaderOfABeginPaysOnce(t *testing.T) {
+	k := &keyKeeper{holders: map[string]*wire.Transaction{}}
+	s := newServer(t, k, Limits{})
+	for _, c := range [][2]string{{"{}", wantCommit}, {"{}", wantReplay}, {`{"labels":{"part":"fee"}}`, wantConflict}} {
+		got := send(t, s, http.MethodPost, "/v1/transactions:begin", c[0], rest.IdempotencyHeader, "k").Body.String()
+		if !strings.Contains(got, c[1]) {
+			t.Errorf("%s: want %s in %s", c[0], c[1], got)
+		}
+	}
+	k.wantRan(t, "k")
+}
+
+func TestHeaderOfABatchPaysEachLineOnce(t *testing.T) {
+	k := &keyKeeper{holders: map[string]*wire.Transaction{}}
+	s := newServer(t, k, Limits{})
+	long := strings.Repeat("é", 300)
+	for _, c := range []struct {
+		name, header, services string
+		runs                   int
+	}{
+		{"identical lines both run", "k", "a b a", 3},
+		{"a retry", "k", "a b a", 0},
+		{"reordered lines", "k", "b a a", 0},
+		{"some of the lines", "k", "b", 0},
+		{"another batch with the forwarded header", "k", "c d", 2},
+		{"one more identical line", "k", "a a a", 1},
+		{"a read", "k", "reader", 1},
+		{"the same read", "k", "reader", 1},
+		{"another header", "l", "a b a", 3},
+		{"a header that is no valid key", long + "1", "a a", 2},
+		{"one that differs at its end", long + "2", "a", 1},
+	} {
+		body, before := "", len(k.ran)
+		for service := range strings.FieldsSeq(c.services) {
+			body += operations(`{"service":"`+service+`","payload":1}`) + "\n"
+		}
+		got := postWithHeader(t, s, ":batch", body, rest.IdempotencyHeader, c.header).Body.String()
+		if runs := len(k.ran) - before; runs != c.runs || strings.Count(got, wantCommit) != strings.Count(body, "\n") {
+			t.Errorf("%s: %d lines ran, want %d: %s", c.name, runs, c.runs, got)
+		}
+	}
+	for _, key := range k.ran {
+		if err := wire.CheckIdempotencyKey(key); err != nil {
+			t.Error(err)
+		}
+	}
+	postWithHeader(t, s, ":batch", headerPayment, rest.IdempotencyHeader, "order/4711")
+	const want = "order/4711#44b194118c0f76494affda3f14a6d5d2/1" // keys are stored, so this must never change
+	if got := k.ran[len(k.ran)-1]; got != want {
+		t.Errorf("a line has the key %s, want %s", got, want)
+	}
 }
 
 func TestReplayWithoutBranchesIgnoresLabels(t *testing.T) {

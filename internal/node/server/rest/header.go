@@ -11,7 +11,7 @@ const (
 	// ForwardedHeader names the node that executed a request, if the request was forwarded.
 	ForwardedHeader = "Assent-Forwarded"
 
-	// IdempotencyHeader is the idempotency key of a submission whose body has no key and no id. In gRPC it is metadata.
+	// IdempotencyHeader is the idempotency key of a request whose body has no key and no id. In gRPC it is metadata.
 	IdempotencyHeader = "Idempotency-Key"
 
 	// ReasonHeader holds an operator's justification, in percent-encoded UTF-8. In gRPC it is metadata.
