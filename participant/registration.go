@@ -111,7 +111,8 @@ type ActionEndpoints struct {
 	Validate string `json:"validate,omitempty"`
 	// Run receives the messages with one order key in place of Do; see ActionInfo.Runs.
 	Run string `json:"run,omitempty"`
-	// OrderBy names the rule by which the coordinator derives order keys from the payload. The only one is "kafka_key".
+	// OrderBy names the rule by which the coordinator derives order keys from the payload: "kafka_key". The value "list"
+	// is reserved for Assent's own agents.
 	OrderBy string `json:"order_by,omitempty"`
 	// Tombstone declares two things. If the undo arrives before the do, the action refuses permanently. And the undo
 	// does not depend on the result that the coordinator sends with it.

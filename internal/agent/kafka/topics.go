@@ -113,7 +113,7 @@ func (t *topic) weaknesses() (found []string) {
 // partition chooses a record's partition. A record with a key gets the partition that byKey chooses. For a record
 // without a key, orderHash serves as the key, because Kafka keeps the order only within a partition. No other producer
 // has order keys, so their partitions do not depend on byKey. If orderHash is empty too, spread selects an available
-// partition, so that such records of one operation stay together and in order.
+// partition, so that such records of one transaction stay together and in order.
 func (t *topic) partition(r *kgo.Record, byKey partitioner, orderHash string, spread uint32) (partition int, available bool) {
 	n := len(t.partitions)
 	switch {
@@ -168,7 +168,7 @@ var errPartitionOffline = errors.New("has no leader, or too few in-sync replicas
 func (ts *topics) routeWith(ctx context.Context, op *operation, get func(context.Context, string) (*topic, error)) ([]*kgo.Record, error) {
 	records := make([]*kgo.Record, len(op.Messages))
 	seen := make(map[string]*topic)
-	spread := crc32.ChecksumIEEE([]byte(op.Messages[0].ID))
+	spread := crc32.ChecksumIEEE([]byte(op.Call.Transaction))
 	var offline error // reported last, so that an outage does not hide a refusal
 	for i := range op.Messages {
 		m := &op.Messages[i]

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -109,6 +110,9 @@ func (p *Publisher[D]) Identity() string { return p.identity }
 func (p *Publisher[D]) Registration(baseURL string) participant.Registration {
 	r := participant.RegistrationFor(participant.ActionsOnly(p), baseURL)
 	r.Broker = p.broker.ID()
+	action := r.Actions[Action]
+	action.OrderBy = wire.OrderByList
+	r.Actions[Action] = action
 	r.HTTP.InDoubt = baseURL + "/in-doubt" // the listing has no branches, but reports an outage or a failing cleanup
 	return r
 }
@@ -128,8 +132,15 @@ func (p *Publisher[D]) Validate(ctx context.Context, c *participant.Call) error 
 	return p.classify(participant.PhaseValidate, err)
 }
 
-// Do implements participant.ActionResource. The action has no result.
+// Do implements participant.ActionResource. Only a list has a result.
 func (p *Publisher[D]) Do(ctx context.Context, c *participant.Call) (json.RawMessage, error) {
+	if list := listIn(c); list != nil {
+		return p.publishList(ctx, c, list)
+	}
+	return nil, p.publish(ctx, c)
+}
+
+func (p *Publisher[D]) publish(ctx context.Context, c *participant.Call) error {
 	op, err := Decode[D](c)
 	if err == nil {
 		err = p.broker.Publish(ctx, op)
@@ -140,13 +151,13 @@ func (p *Publisher[D]) Do(ctx context.Context, c *participant.Call) (json.RawMes
 				p.log.Warn("publishing failed; the coordinator will retry", "transaction", c.Transaction, "branch", c.Branch, "error", err)
 			})
 		}
-		return nil, p.classify(participant.PhaseDo, err)
+		return p.classify(participant.PhaseDo, err)
 	}
 	p.messages.Add(float64(len(op.Messages)))
 	for i := range op.Messages {
 		p.bytes.Add(float64(len(op.Messages[i].Value)))
 	}
-	return nil, nil
+	return nil
 }
 
 // Undo implements participant.ActionResource. It is never called, because the action declares no undo.

@@ -45,6 +45,7 @@ func (o *messageOrdering) apply(i int, op *wire.Operation, a *txn.Action, v *txn
 		a.Order = kafkaOrder(op.Payload)
 	}
 	a.InRuns = runs && a.Order != "" && !a.HasSeveralOrderKeys()
+	a.InOrder = keepsListedOrder(op, a, v)
 }
 
 // kafkaOrder returns the value of txn.Action.Order for a payload of the Kafka agent. It returns "" for a malformed

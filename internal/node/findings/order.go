@@ -64,7 +64,7 @@ func blockedKeyRemedies(v *wire.Service) []Remedy {
 
 func laggingKeyRemedies(v *wire.Service) []Remedy {
 	finer := Remedy{Case: "Only some of its messages need an order", Advice: "Use a finer key, such as one for each order or customer."}
-	if !slices.ContainsFunc(v.Actions, func(a wire.Action) bool { return a.OrderBy != "" }) {
+	if !slices.ContainsFunc(v.Actions, func(a wire.Action) bool { return a.OrderBy == wire.OrderByKafkaKey }) {
 		return []Remedy{finer, {Case: "Their order does not matter", Advice: `Omit "order".`}}
 	}
 	return []Remedy{

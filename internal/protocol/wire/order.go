@@ -7,13 +7,13 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/reason"
 )
 
-// OrderByKafkaKey is the only value of Action.OrderBy. The payload has Kafka records, and each record's topic and key
+// OrderByKafkaKey is a value of Action.OrderBy. The payload has Kafka records, and each record's topic and key
 // make an order key.
 const OrderByKafkaKey = "kafka_key"
 
 // checkOrdering rejects an invalid OrderBy or RunURL.
 func (a *Action) checkOrdering(at string) error {
-	if a.OrderBy != "" && a.OrderBy != OrderByKafkaKey {
+	if a.OrderBy != "" && a.OrderBy != OrderByKafkaKey && a.OrderBy != OrderByList {
 		return reason.InField(reason.New(reason.InvalidService, `use "`+OrderByKafkaKey+`", or omit the field`,
 			"%.80q is not a rule for order keys", a.OrderBy), at+".order_by")
 	}

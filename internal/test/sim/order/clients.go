@@ -56,6 +56,8 @@ type message struct {
 	branch   uint32
 	keys     []string // its order keys
 	rejected bool     // the broker never accepts it
+	listed   bool     // it keeps its listed order
+	failed   bool     // the broker has been called for it without success, so its list may have continued
 	received bool
 	token    string // of its first delivery, unless a restore has taken its place in the queue
 }
@@ -123,6 +125,8 @@ func (w *world) addMessages(j *job) {
 		if i > 0 && w.Chance(40) {
 			b.After = []uint32{uint32(len(j.branches) - 2)}
 		}
+		m.listed = len(m.keys) == 0 && b.After == nil
+		b.Action.InOrder = m.listed
 		j.messages[m.branch] = m
 		if i == 0 && w.Chance(8) {
 			j.misspelt, m.rejected = true, true

@@ -96,6 +96,7 @@ func (w *world) store(m *message, c *shard.Call) {
 		return
 	}
 	m.received = true
+	w.auditListed(m)
 	if len(m.keys) > 1 {
 		w.Hit(severalKeys)
 	}

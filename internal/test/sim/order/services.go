@@ -26,10 +26,14 @@ func (w *world) call(from *replica, c *shard.Call) {
 		}
 		if done.Response == shard.Executed {
 			done.Results = [][]byte{nil}
+			done.AlsoStored = w.storeOffered(j, c)
 		}
 		done.StillOpen = c.LocalCheck && j.local.marked
 		if c.Service == broker && (w.brokerDown && w.Chance(50) || w.fault(w.opt.BrokerFailPct)) {
 			done.Response, done.Results, done.TimedOut, delayUs = shard.Indefinite, nil, true, callTimeoutUs
+		}
+		if c.Service == broker && c.Phase == shard.PhaseDo && done.Response != shard.Executed {
+			j.messages[c.Branch].failed = true
 		}
 		w.At(delayUs, func() { from.Step(&done) })
 	}
