@@ -73,7 +73,8 @@ type batch struct {
 	meter *meter
 	began time.Time
 
-	keys lineKeys
+	keys     lineKeys
+	attempts []string // the values of attemptHeader
 
 	wait    time.Duration  // the request's timeout, which is the default for its lines
 	trace   string         // likewise, its trace context
@@ -112,6 +113,7 @@ func (b *batch) serve(m *method, w http.ResponseWriter, r *http.Request) error {
 		return nil
 	}
 	b.wait, b.trace = req.wait, traceOf(r.Header)
+	b.attempts = r.Header[attemptHeader]
 	b.keys = lineKeys{r.Header[rest.IdempotencyHeader], map[string]int{}}
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
@@ -327,6 +329,7 @@ func (b *batch) appendResponse(out []byte, result *lineResult) (_ []byte, free f
 		b.meter.done(b.began, nil)
 	} else {
 		p := problemOf(result.err)
+		p.allowForRepeat(http.MethodPost, b.attempts)
 		b.meter.done(b.began, &p)
 		free = s.responses.reserveDetail(&p)
 		response.Status, response.Body = p.code.http, s.errorBody(&p, http.MethodPost, "/v1/transactions:batch")

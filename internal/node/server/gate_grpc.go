@@ -69,6 +69,7 @@ func (s *Server) gateCall(ctx context.Context, m *method) (context.Context, erro
 		}
 		s.setClusterHeader(ctx)
 		p := problemOf(err)
+		p.allowForRepeat(m.verb, v.header(attemptHeader))
 		s.meters.of("grpc", m.name).done(begin, &p)
 		return nil, p.statusGRPC()
 	}

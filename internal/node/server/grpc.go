@@ -66,6 +66,7 @@ func (s *Server) rpc(service string, m *method) grpc.MethodHandler {
 		if p.err.Code == reason.Internal {
 			s.log.Error("internal error", "method", m.name, "error", p.err.Message)
 		}
+		p.allowForRepeat(m.verb, metadata.ValueFromIncomingContext(ctx, attemptHeader))
 		meter.done(begin, &p)
 		return nil, p.statusGRPC()
 	}

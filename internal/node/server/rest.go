@@ -244,6 +244,7 @@ func (s *Server) rejectUpload(w http.ResponseWriter, r *http.Request, p *problem
 
 // writeError writes an error response.
 func (s *Server) writeError(w http.ResponseWriter, r *http.Request, p *problem) {
+	p.allowForRepeat(r.Method, r.Header[attemptHeader])
 	defer s.responses.reserveDetail(p)()
 	if after := p.retryAfter(); after != "" {
 		w.Header().Set("Retry-After", after)
