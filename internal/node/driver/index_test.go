@@ -164,3 +164,30 @@ func TestPageCostBarelyGrowsWithIndexSize(t *testing.T) {
 		}
 	}
 }
+
+func TestPageWithKeyIgnoresOtherKeys(t *testing.T) {
+	comparisons := 0
+	x := newIndex(func(a, b *txn.Txn) bool { comparisons++; return older(a, b) })
+	const others = 10_000
+	for n, key := range slices.Concat([]string{"k", "k\x00", "k", "j", "", "k", "k"}, slices.Repeat([]string{"a", "z"}, others/2)) {
+		x.enqueue([]shard.ListEntry{said(&txn.Txn{ID: idOf(n), Status: txn.Aborted, IdempotencyKey: key})})
+	}
+	x.flush()
+	x.enqueue([]shard.ListEntry{{ID: idOf(5)}}) // forgotten
+	x.flush()
+	comparisons = 0
+	for newestFirst, want := range map[bool][]txnid.ID{false: {idOf(0), idOf(2), idOf(6)}, true: {idOf(6), idOf(2), idOf(0)}} {
+		var got []txnid.ID
+		for page := x.pageWithKey("k", txnid.ID{}, 2, newestFirst); len(page) > 0; page = x.pageWithKey("k", got[len(got)-1], 2, newestFirst) {
+			for _, v := range page {
+				got = append(got, v.ID)
+			}
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("newest first: %t: got %v, want %v", newestFirst, got, want)
+		}
+	}
+	if comparisons > others/100 {
+		t.Errorf("the pages took %d comparisons", comparisons)
+	}
+}
