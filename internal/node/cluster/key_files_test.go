@@ -161,12 +161,14 @@ func TestKeyFilesLastThroughAGrowth(t *testing.T) {
 	}
 }
 
-func TestFullFollowerStopsNewKeys(t *testing.T) {
+func TestNewKeysNeedAQuorumWithRoom(t *testing.T) {
 	t.Parallel()
 	w := newKeyWorld(t, "n1", "n2", "n3")
 	leader := w.leader(0)
 	paid, follower := w.awaitKeyed(leader, "paid"), w.other(leader)
-	w.low[follower].Store(true)
+	for _, m := range w.members {
+		w.low[m].Store(m != leader)
+	}
 	w.await("the leader knows", func() bool {
 		_, err := submitKeyed(t, leader, driver.NewID().String(), time.Now())
 		return code(err) == reason.HistoryIncomplete
@@ -174,12 +176,12 @@ func TestFullFollowerStopsNewKeys(t *testing.T) {
 	if got, err := leader.KeyOutcome(t.Context(), "new"); err != nil || got.State != wire.KeyNoRecord {
 		t.Errorf("the outcome of an unused key: got %+v, %v", got, err)
 	}
-	w.wantRejection(leader, "new", "node "+follower.name+" has no disk space")
+	w.wantRejection(leader, "new", "has no disk space")
 	if got := w.awaitKeyed(leader, "paid"); got.ID != paid.ID {
 		t.Errorf("got %+v, want a replay of %s", got, paid.ID)
 	}
 	w.submit(leader, transfer(driver.NewID().String(), 1, 2, 1))
-	w.freeSpace()
+	w.low[follower].Store(false) // the other follower stays full
 	w.awaitKeyed(leader, "new")
 }
 

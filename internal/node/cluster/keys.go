@@ -9,8 +9,8 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// This file has what the nodes must agree on to keep idempotency keys for their period: the period itself, whether every
-// replica has room for more keys, the keys that a node lacks, and the acceptance of a loss.
+// This file has what the nodes must agree on to keep idempotency keys for their period: the period itself, whether a
+// quorum has room for more keys, the keys that a node lacks, and the acceptance of a loss.
 
 // watchKeysEvery is how often the members' periods and room are passed to the local shards.
 const watchKeysEvery = 250 * time.Millisecond
@@ -62,24 +62,32 @@ func (c *Cluster) watchKeys() {
 	}
 }
 
-// keyReports returns the longest --key-period among a shard's replicas, and whether all have reported theirs. full says
-// which other replica that is up has no room for keys, or is empty.
+// keyReports returns the longest --key-period among a shard's replicas, and whether all have reported theirs. full names
+// another voter without room for keys, if so many have none that the rest are no quorum. Otherwise it is empty.
 func (c *Cluster) keyReports(r *running, shard uint32) (longest time.Duration, complete bool, full string) {
 	longest, complete = r.driver.History().KeyPeriod().Truncate(time.Millisecond), true
 	replicas := r.log.Group(shard).Members()
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	voters, fullVoters := 0, 0
 	for _, replica := range replicas {
+		if replica.Voter {
+			voters++
+		}
 		switch h := c.peers[replica.Member]; {
 		case replica.Member == c.self.Member:
 		case h == nil || h.status.KeyPeriodMs == 0:
 			complete = false
 		default:
 			longest = max(longest, time.Duration(h.status.KeyPeriodMs)*time.Millisecond)
-			if h.status.KeysFull != "" && time.Since(h.at) < c.cfg.DownAfter {
+			if replica.Voter && h.status.KeysFull != "" && time.Since(h.at) < c.cfg.DownAfter {
+				fullVoters++
 				full = "node " + nameOf(replica.Member) + " has no " + h.status.KeysFull + " for more keys"
 			}
 		}
+	}
+	if voters-fullVoters > voters/2 { // a full follower still stores the keys, and is no worse than one that is down
+		full = ""
 	}
 	return longest, complete, full
 }

@@ -43,7 +43,7 @@ func (d *Driver) SetKeyPeriodAt(ctx context.Context, at uint32, period time.Dura
 	return asError(d.runners[at].do(ctx, ev.Token, ev, &shard.Cancel{}).Err)
 }
 
-// ReportFullReplica makes a shard reject new idempotency keys, because another replica has no room for them. A follower
+// ReportFullReplica makes a shard reject new idempotency keys, because no quorum has room for them. A follower
 // cannot refuse a key that the leader has accepted. An empty reason ends the rejection.
 func (d *Driver) ReportFullReplica(at uint32, why string) { d.runners[at].fullReplica.Store(&why) }
 
