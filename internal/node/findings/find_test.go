@@ -589,6 +589,10 @@ var cases = []struct {
 	{"no room for keys", "critical idempotency_full n1", "no disk space", func(w *world) {
 		w.vitals[0].History = &wire.Archive{KeysInUse: true, Keys: wire.KeyStore{Full: "disk space"}}
 	}},
+	{"no room for keys after a restart", "critical idempotency_full n1", "deletes no keys before 2040-01-02T03:04:00Z", func(w *world) {
+		resumes := time.Date(2040, 1, 2, 3, 4, 0, 0, time.UTC)
+		w.vitals[0].History = &wire.Archive{KeysInUse: true, Keys: wire.KeyStore{Full: "memory", ExpiryResumes: resumes}}
+	}},
 	{"dropped keys", "critical idempotency_full n1", "After that, it rejects", func(w *world) {
 		w.vitals[0].History = &wire.Archive{KeysInUse: true, Keys: wire.KeyStore{Period: day, Dropped: true, GraceEnds: ago(-day)}}
 	}},

@@ -63,14 +63,21 @@ func keysOutgrow(v *wire.Vitals) []Finding {
 				Case:   "The node can get more " + cmp.Or(k.Full, k.Limit),
 				Advice: "A million keys need 37 MB of disk space, and 8 to 16 MB of --memory-limit.",
 			},
-			{Case: "Clients stop retrying sooner", Advice: "Lower --key-period on every node, and restart them."},
+			{
+				Case:   "Clients stop retrying sooner",
+				Advice: "Lower --key-period on every node, and restart them. That frees room after a 24th of the new period, or an hour at most.",
+			},
 		},
 	}
 	switch {
 	case k.Full != "":
 		f.Cause = fmt.Sprintf("Node %s has no %s for more idempotency keys", v.Name, k.Full)
-		f.Affected = []Affected{{Text: "Requests with a new idempotency key get HISTORY_INCOMPLETE."}}
+		f.Affected = []Affected{{Text: "While it leads, or no quorum has room, requests with a new idempotency key get HISTORY_INCOMPLETE."}}
 		f.Outlook = "This clears once the node has room, or older keys expire."
+		if !k.ExpiryResumes.IsZero() {
+			f.Outlook += " The node deletes no keys before " + k.ExpiryResumes.UTC().Format(time.RFC3339) +
+				", because it distrusts its clock after a start or a jump."
+		}
 	case k.Dropped:
 		f.Cause = fmt.Sprintf("Node %s has dropped idempotency keys of the last %s for lack of room", v.Name, FormatDuration(k.Period))
 		f.Affected = []Affected{{Text: "While it leads, a request that repeats a dropped key runs again."}}
@@ -79,7 +86,7 @@ func keysOutgrow(v *wire.Vitals) []Finding {
 		f.Kind, f.Severity = KeysOutgrow, Warning
 		f.Cause = fmt.Sprintf("Node %s has %s for %d idempotency keys, and gets %d in %s at the present rate",
 			v.Name, k.Limit, k.Capacity, k.Expected, FormatDuration(k.Period))
-		f.Affected = []Affected{{Text: "Once it is full, requests with a new idempotency key get HISTORY_INCOMPLETE."}}
+		f.Affected = []Affected{{Text: "Once it is full, requests with a new idempotency key can get HISTORY_INCOMPLETE."}}
 		f.NotAffected = "All requests run normally until then."
 	default:
 		return nil

@@ -3,7 +3,8 @@ package history
 import "slices"
 
 // A record that cannot be written may hold an idempotency key, so it waits in a backlog until the disk takes writes again.
-// Meanwhile it is a gap that is about to be filled, and Sync fails, so that the log keeps the record for the next start.
+// Meanwhile it is a gap that is about to be filled, and Sync stores its key in another directory (spare_keys.go).
+// If that fails too, so does Sync, and the log keeps the record for the next start.
 //
 // Stopping the log instead would also stop the transactions without a key. So a backlog bounds its memory: it reduces
 // its records to their keys, of which there are few, because a leader that cannot write accepts no new ones.
@@ -82,16 +83,22 @@ func (s *Store) backlogError() error {
 }
 
 func (b *backlog) reduceToKeys() {
-	for _, q := range b.records {
-		if n := len(b.keys); n == 0 || b.keys[n-1].Last+1 != q.Number || len(b.keys[n-1].entries) == maxKeysPerFile {
-			b.keys = append(b.keys, keyRun{keyRange: keyRange{First: q.Number, FirstMs: q.Ms}})
+	b.keys = appendKeyRuns(b.keys, b.records)
+	b.records, b.keys = nil, slices.Delete(b.keys, 0, max(len(b.keys)-maxKeyRuns, 0))
+}
+
+// appendKeyRuns adds the keys of records to runs, and extends the last run if it can.
+func appendKeyRuns(runs []keyRun, records []queued) []keyRun {
+	for _, q := range records {
+		if n := len(runs); n == 0 || runs[n-1].Last+1 != q.Number || len(runs[n-1].entries) == maxKeysPerFile {
+			runs = append(runs, keyRun{keyRange: keyRange{First: q.Number, FirstMs: q.Ms}})
 		}
-		run := &b.keys[len(b.keys)-1]
+		run := &runs[len(runs)-1]
 		run.Last, run.LastMs = q.Number, max(run.LastMs, q.Ms)
 		var r Record
 		if q.source.Record(&r); r.HoldsKey {
 			run.entries = append(run.entries, entryOf(&r))
 		}
 	}
-	b.records, b.keys = nil, slices.Delete(b.keys, 0, max(len(b.keys)-maxKeyRuns, 0))
+	return runs
 }

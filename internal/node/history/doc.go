@@ -20,7 +20,7 @@
 //	history/<cluster>-<incarnation>/<shard>/<first number>-<last number>.key   (key_file.go, thin.go)
 //
 // key_promise.go decides when missing keys block new ones, and key_capacity.go when there is no room for more.
-// backlog.go keeps the records that the disk does not take.
+// backlog.go keeps the records that the disk does not take, and spare_keys.go makes their keys durable.
 //
 // Records are synced only before a snapshot of the shard is stored, and when their segment is sealed. What a
 // crash loses is written again when the log is replayed.

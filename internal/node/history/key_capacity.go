@@ -36,7 +36,7 @@ func (s *Store) KeysFull() string {
 	return ""
 }
 
-// StopsKeys is like KeysFull, but says whether a shard's leader on another node must reject new keys for this node.
+// StopsKeys is like KeysFull, but says whether a shard's leader on another node must count this node as full.
 func (s *Store) StopsKeys() string {
 	if s.inGrace() {
 		return ""
@@ -138,6 +138,10 @@ func (s *Store) keyStatus(leads func(shard uint32) bool) (k wire.KeyStore, known
 	k.Period, k.RejectedUntil, k.Full = time.Duration(p.PeriodMs)*time.Millisecond, unixMs(rejectedUntilMs), s.KeysFull()
 	if s.inGrace() && p.GraceEndsMs != math.MaxUint64 {
 		k.GraceEnds = unixMs(p.GraceEndsMs)
+	}
+	_, marginMs := s.keyLifetime(0)
+	if resumesMs := uint64(max(s.steadySinceMs.Load(), 0)) + marginMs; now < resumesMs {
+		k.ExpiryResumes = unixMs(resumesMs)
 	}
 	k.Bytes, _ = s.keyFileUse()
 	k.MinFree = s.reserve()

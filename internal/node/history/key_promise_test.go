@@ -77,6 +77,23 @@ func TestKeysOutliveTheirRecordsAndExpireOnlyByTime(t *testing.T) {
 	f.wantOpen("with a longer period")
 }
 
+func TestStatusSaysWhenKeysBeginToExpireAfterAStart(t *testing.T) {
+	f := open(t, tinyAndAlone)
+	f.addKeyed(1, 2000)
+	f.restart(func() { f.passedMs.Store(2 * hourMs) })
+	f.SetPromise(0, oneHour)
+	const resumesMs = 2*hourMs + hourMs/segmentsPerAge
+	f.maintainAt(resumesMs - 1)
+	f.wantKeys("before the time", 1, 10)
+	if got := f.Status().Keys.ExpiryResumes; !got.Equal(unixMs(startMs + resumesMs)) {
+		t.Errorf("expiry resumes at %v", got)
+	}
+	f.maintainAt(resumesMs)
+	if got := f.Status().Keys.ExpiryResumes; !got.IsZero() || f.findKey("shop", orderKey(1)).Holder != nil {
+		t.Errorf("at that time, a key is left, or the status still names %v", got)
+	}
+}
+
 func TestLowDiskKeepsKeysAndRejectsNewOnes(t *testing.T) {
 	f := open(t, tinyAndAlone)
 	f.SetPromise(0, oneHour)

@@ -60,8 +60,9 @@ type segment struct {
 	ids     []txnid.ID
 	offsets []uint32
 	terms   []uint64
-	holders []uint32  // the terms of the idempotency keys that records hold
-	written time.Time // of the latest append
+	holders []uint32   // the terms of the idempotency keys that records hold
+	entries []keyEntry // of those keys, in case the records can be neither synced nor read
+	written time.Time  // of the latest append
 	synced  bool
 
 	sealed bool
@@ -91,7 +92,7 @@ func (g *segment) last() uint64 { return g.First + uint64(g.Count) - 1 }
 
 // memory returns the size of an open segment's index.
 func (g *segment) memory() int {
-	return len(g.ids)*(len(txnid.ID{})+4) + len(g.terms)*8 + len(g.holders)*4
+	return len(g.ids)*(len(txnid.ID{})+4) + len(g.terms)*8 + len(g.holders)*4 + len(g.entries)*len(keyEntry{})
 }
 
 // diskBytes returns the space that the segment takes once it is sealed.
@@ -119,6 +120,7 @@ func (g *segment) note(r *Record, frameLength int) {
 	}
 	if r.HoldsKey {
 		g.holders, g.Holders = append(g.holders, r.holderTerm()), g.Holders+1
+		g.entries = append(g.entries, entryOf(r))
 	}
 	g.ids, g.offsets = append(g.ids, r.ID), append(g.offsets, g.Size)
 	g.Count, g.Size, g.Terms = g.Count+1, g.Size+uint32(frameLength), uint32(len(g.terms))

@@ -499,12 +499,35 @@ func TestRecordsWaitOutAWriteFailure(t *testing.T) {
 	if s, b := f.Status(), f.newKey(); s.Failure == "" || len(s.Gaps) != 1 || b.Why == "" || !b.LostUntil.IsZero() {
 		t.Errorf("status = %+v, block = %+v; want a failure, a gap, and a block that passes", s, b)
 	}
+	testkit.NoError(t, os.WriteFile(filepath.Join(f.config.Data, spareDirName), nil, fileMode))
 	if f.Sync(t.Context()) == nil {
 		t.Error("a snapshot may replace the only durable copy of the records")
 	}
 	end()
 	f.addKeyed(21, 30)
 	f.wantHolders("after the failure", 1, 30)
+}
+
+func TestSnapshotsContinueAndLoseNoKeyDuringAWriteFailure(t *testing.T) {
+	f := open(t, func(c *Config) { c.Refills = false })
+	f.addKeyed(1, 10) // written but not synced, so the power cut below loses them
+	testkit.NoError(t, os.RemoveAll(f.shardDir(0)))
+	f.failWrites()
+	const last = maxQueued + 30 // the backlog reduces some records to their keys
+	for _, added := range []Range{{11, 20}, {21, 30}, {31, last - 10}, {last - 9, last}} {
+		f.addKeyed(added.First, added.Last)
+		testkit.NoError(t, f.Sync(t.Context()))
+	}
+	if f.Status().Failure == "" {
+		t.Error("the failure is no longer reported")
+	}
+	f.restart(func() { testkit.NoError(t, os.Remove(f.shardDir(0))) })
+	f.SetPromise(0, oneHour)
+	f.AdvanceTo(0, last, sample(0, last).ArchivedMs)
+	testkit.NoError(t, f.Flush(t.Context()))
+	f.wantKeys("after a restart", 1, 100)
+	f.wantKeys("after a restart", last-100, last)
+	f.wantOpen("after a restart")
 }
 
 func TestKeysOutlastALongWriteFailure(t *testing.T) {
