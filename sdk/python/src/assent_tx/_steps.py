@@ -5,17 +5,21 @@ local transaction, which a rollback lowers again. If the count falls from 3 to 1
 
 The count precedes the request. In `gather(step, insert)`, a failed insert is rolled back before the step has returned,
 so a later count would survive. Only the response shows whether the step has written, and so whether its count matters.
+
+A call to another service is counted too. `headers()` cannot wait, so that count may have to precede the next statement.
 """
 
 import asyncio
+import secrets
 import threading
 import time
-from collections.abc import Hashable
+from collections.abc import Callable, Hashable
 from contextlib import nullcontext
 from dataclasses import dataclass
 from typing import Any, Protocol
 
 from ._errors import UsageError
+from ._io import block
 
 _SETTING = "assent.steps"
 _COUNT = (
@@ -27,8 +31,9 @@ _BUSY_WAIT = 1.0
 _BUSY_POLL = 0.002
 _GUIDE = "(see docs/guides/own-branches.md#savepoints)"
 ROLLED_BACK = (
-    "STEP_ROLLED_BACK: a rollback to a savepoint has undone the work around a step, which cannot be taken back, so the "
-    f"transaction cannot commit: take the step after that work has succeeded {_GUIDE}"
+    "STEP_ROLLED_BACK: a rollback to a savepoint has undone the work around a step or a called service's write, "
+    "which cannot be taken back, so the transaction cannot commit: take the step or make the call after that work has "
+    f"succeeded {_GUIDE}"
 )
 _NOT_COUNTED = (
     "STEP_NOT_COUNTED: a step writes to its own branch, and that write failed, so the transaction cannot commit: "
@@ -38,6 +43,8 @@ _NOT_COUNTED = (
 
 class Driver(Protocol):
     """The connection of a branch, below its ORM."""
+
+    executing: set[Any]
 
     def is_busy(self) -> bool:
         """Return whether a statement might wait for the connection forever."""
@@ -69,6 +76,8 @@ class StepCounter:
     def __init__(self, driver: Driver, is_async: bool):
         self._driver, self._is_async = driver, is_async
         self._steps: list[Step] = []
+        self._calls: dict[str, Step] = {}  # by token
+        self._uncounted_calls: list[Step] = []
         self._surviving: list[Step] = []  # as of the latest count, in the order of their counts
         self._steps_before: dict[Hashable, int] = {}  # by savepoint
         self._thread_lock: Any = nullcontext() if is_async else threading.Lock()
@@ -82,22 +91,61 @@ class StepCounter:
 
     async def count(self, step: Step) -> None:
         """Precede the step's request. A failure is only noted, because the step may turn out to be a read."""
+        await self._count(lambda: [step])
+
+    def begin_call(self) -> str:
+        """Return the token of a new call to another service."""
+        token = secrets.token_hex(16)
+        self._calls[token] = step = self.begin()
+        self._uncounted_calls.append(step)
+        if not self._is_async and not self._driver.executing:
+            block(self.count_calls())
+        return token
+
+    def has_uncounted_calls(self) -> bool:
+        return bool(self._uncounted_calls)
+
+    async def count_calls(self) -> None:
+        """Precede a statement of the ORM, which may set a savepoint or roll back to one."""
+
+        def take() -> list[Step]:  # another thread may append meanwhile
+            return [self._uncounted_calls.pop() for _ in range(len(self._uncounted_calls))]
+
+        while self._uncounted_calls and not self._driver.is_busy():
+            await self._count(take)
+
+    async def lost_calls(self) -> dict[str, Step]:
+        """Follow the work. Return the calls that are rolled back, or whose count failed, by their tokens."""
+        if any(call.count for call in self._calls.values()):
+            await self.count(last := Step())
+            if last.failure:
+                raise last.failure
+        return {token: call for token, call in self._calls.items() if call.is_rolled_back or call.failure}
+
+    async def _count(self, take: Callable[[], list[Step]]) -> None:
+        """Give the steps one count. A thread that finds them taken can already wait for it."""
         self._counting.add(counted := threading.Event())
+        steps = take()
         try:
             async with self._task_lock:
                 with self._thread_lock:
                     await self._await_connection()
-                    step.count = int(await self._driver.query_driver(_COUNT))
-                    self._note_count(step.count - 1)
-                    self._surviving.append(step)
+                    count = int(await self._driver.query_driver(_COUNT))
+                    self._note_count(count - 1)
+                    for step in steps:
+                        step.count = count
+                    self._surviving += steps
         except Exception as error:
-            step.failure = error
+            for step in steps:
+                step.failure = error
         finally:
             self._counting.discard(counted)
             counted.set()
 
     def yield_to_steps(self) -> None:
         """Precede a synchronous statement. It may be a rollback, which must not overtake the step of another thread."""
+        if self._uncounted_calls:
+            block(self.count_calls())
         for counted in self._counting.copy():
             counted.wait()
 

@@ -34,6 +34,7 @@ from ._steps import Step, StepCounter
 from ._stop import Stop
 
 TRANSACTION_HEADER = "Assent-Transaction"
+CALL_HEADER = "Assent-Call"
 _ROLLBACK_WAIT = 5.0  # after that, the coordinator times the transaction out
 _COMPLETION_WAIT = 1.0  # a participant that is down must not block the callers
 _SHORTEST_WAIT = 0.05  # a request with less time would only be cut off
@@ -58,6 +59,8 @@ class Attempt:
         self.id, self._nodes, self._scope = id, nodes, scope
         self.joiner = joiner  # the service of the own branch, if the transaction is a caller's
         self.sent_step = False
+        self.call_tokens: list[str] = []  # of the request that a join serves
+        self.has_written = False  # a step has done more than read
         self.db: Any = None
         self.snapshot: Snapshot | None = None  # of an own branch above READ COMMITTED
         self.counter: StepCounter | None = None  # of an own branch
@@ -104,6 +107,7 @@ class Attempt:
         if error := self.snapshot and self.snapshot.refusal(locks):
             self._failure = error
             raise error
+        self.has_written |= allow_writes(locks)
 
     def _check_not_failed(self) -> None:
         if failure := self.stop.reason or self.abort() or self._failure:
@@ -161,10 +165,30 @@ class Attempt:
             raise
         if abort := self.abort():
             raise abort
-        if counted and not response.get("read_only") and (failure := counted.note_write()):
-            self._failure = failure
-            raise failure
+        if counted and not response.get("read_only"):
+            self.has_written = True
+            if failure := counted.note_write():
+                self._failure = failure
+                raise failure
         return results
+
+    async def claim_call(self, token: str, held: View) -> bool:
+        """Take the step whose key a call's token names, and return False if another service has taken it.
+
+        The step only repeats a lock that is held. See docs/internals/savepoints.md.
+        """
+        self.sent_step = True
+        try:
+            await self.request("locks", _json.dumps({"step_key": f"call/{token}", "locks": [held]}), adds="step")
+        except Unanswered as error:
+            raise error.rejection from None
+        except Rejected as error:
+            if error.reason == "STEP_CONFLICT":
+                return False
+            raise
+        if abort := self.abort():
+            raise abort
+        return True
 
     def note_named_branch(self, response: View) -> None:
         """Note the response to a begin that carried the own branch, which was the first step."""
@@ -374,6 +398,10 @@ def completion_wait_left(view: View, sent_at: float) -> float:
     return left if left >= _SHORTEST_WAIT else 0
 
 
+def allow_writes(locks: list[View]) -> bool:
+    return any(lock["mode"] != "shared" for lock in locks)
+
+
 def _nothing(_: list[Any]) -> None:
     return None
 
@@ -401,9 +429,15 @@ class _Handle[DB]:
         return db
 
     def headers(self) -> dict[str, str]:
-        """Return the HTTP headers that let a called service `join` the transaction."""
-        self._attempt.check_open()
-        return {TRANSACTION_HEADER: self.id}
+        """Return the HTTP headers that let a called service `join` the transaction.
+
+        Call this for each request, where you send it. If the service writes, a rollback of the own branch to a
+        savepoint from before that place fails the transaction with `UsageError`.
+        """
+        attempt = self._attempt
+        attempt.check_open()
+        tokens = attempt.call_tokens + ([attempt.counter.begin_call()] if attempt.counter else [])
+        return {TRANSACTION_HEADER: self.id} | ({CALL_HEADER: ",".join(tokens)} if tokens else {})
 
     def _do[T](self, pick: Callable[[list[Any]], T], *operations: Operation) -> Coro[T]:
         return self._attempt.step("operations", "operations", [wire_operation(op) for op in operations], pick)
