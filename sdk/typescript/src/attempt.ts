@@ -7,7 +7,7 @@ import { isObject } from "./json.js";
 import type { Snapshot } from "./late-lock.js";
 import type { Scope } from "./nodes.js";
 import { Stop } from "./stop.js";
-import { isAborted, isDecided, type Transaction } from "./transaction.js";
+import { isAborted, isDecided, type Lock, type Transaction } from "./transaction.js";
 import type { StepBody, Steps } from "./tx.js";
 
 /** If a rollback takes longer, the coordinator's idle timeout ends the transaction instead. */
@@ -135,18 +135,41 @@ export class Attempt implements Steps {
       taken.then(accept, (error: unknown) => {
         // Load must not decide which steps commit.
         if (error instanceof Rejected && error.reason === "OVERLOADED") this.#doomed ??= error;
-        if (!(error instanceof OutcomeUnknown)) throw error;
-        // The step may still take effect, although the function sees it fail.
-        throw (this.#doomed ??= new Aborted(
-          this.id,
-          { reason: "CLIENT_ROLLBACK", message: "a step got no definite response" },
-          { cause: new Error(error.message) },
-        ));
+        throw error instanceof OutcomeUnknown ? this.#unanswered(error) : error;
       }),
     );
   }
 
-  protected sendStep(step: number, route: "operations" | "locks", body: object, count: number): Promise<Taken> {
+  beginCall(): string[] {
+    return this.savepoints?.noteCall() ?? [];
+  }
+
+  /**
+   * Takes the step whose key a call's token names, and returns false if another service has taken it. The step only repeats
+   * a lock of the own branch, which has these `locks`. See docs/internals/savepoints.md.
+   */
+  async claimCall(token: string, service: string, locks: readonly Lock[]): Promise<boolean> {
+    const [held = "/"] = locks;
+    const lock = typeof held === "string" ? { service, key: held } : { service, key: held.key, mode: held.mode };
+    try {
+      await this.send("locks", { step_key: `call/${token}`, locks: [lock] }, 0);
+      return true;
+    } catch (error) {
+      if (error instanceof Rejected && error.reason === "STEP_CONFLICT") return false;
+      throw error instanceof OutcomeUnknown ? this.#unanswered(error) : error;
+    }
+  }
+
+  /** The step may still take effect, although the function sees it fail. */
+  #unanswered(error: OutcomeUnknown): Error {
+    return (this.#doomed ??= new Aborted(
+      this.id,
+      { reason: "CLIENT_ROLLBACK", message: "a step got no definite response" },
+      { cause: new Error(error.message) },
+    ));
+  }
+
+  protected sendStep(step: number, route: "operations" | "locks", body: StepBody, count: number): Promise<Taken> {
     return this.send(route, { step, ...body }, count);
   }
 

@@ -2,7 +2,9 @@
 // branch passes through the SDK, which therefore knows the steps that such a rollback has left without their local work.
 //
 // A step counts if it was sent after the SAVEPOINT had returned, and before the ROLLBACK TO was issued. Code inside a
-// nested transaction always meets both conditions, while a step that merely starts beside one does not.
+// nested transaction always meets both conditions, while a step that merely starts beside one does not. A call to
+// another service counts where it takes its headers.
+import { randomUUID } from "node:crypto";
 import type { WatchStatement } from "./database.js";
 import { UsageError } from "./errors.js";
 
@@ -15,6 +17,8 @@ const STATEMENT =
 export interface Step {
   /** Set once the coordinator has accepted the step, unless it only reads. */
   hasWritten: boolean;
+  /** Set if this is a call to another service. */
+  token?: string;
 }
 
 /** The savepoints and steps of one branch. */
@@ -26,6 +30,14 @@ export class BranchSavepoints {
 
   noteStep(step: Step): void {
     if (this.#stack.length > 0) this.#steps.push(step);
+  }
+
+  /** Returns the token of a call, or none if no savepoint is open, because no rollback can pass the call then. */
+  noteCall(): string[] {
+    if (this.#stack.length === 0) return [];
+    const token = randomUUID();
+    this.#steps.push({ hasWritten: false, token });
+    return [token];
   }
 
   readonly watch: WatchStatement = (text) => {
@@ -42,13 +54,19 @@ export class BranchSavepoints {
     };
   };
 
-  /** Follows the function, whose steps have all ended. It throws if a step would outlive its work. */
-  check(): void {
-    if ([...this.#rolledBack].some((step) => step.hasWritten))
-      throw new UsageError(
-        "STEP_ROLLED_BACK: a rollback to a savepoint has undone the work around a step, which cannot be taken back, so the " +
-          "transaction cannot commit: take the step after that work has succeeded (see docs/guides/own-branches.md#savepoints)",
-      );
+  /**
+   * Follows the function, whose steps have all ended. It throws if a step or a called service's write would outlive its work.
+   * `claim` returns false if a service has written in that call.
+   */
+  async check(claim: (token: string) => Promise<boolean>): Promise<void> {
+    for (const { hasWritten, token } of this.#rolledBack) {
+      if (hasWritten || (token && !(await claim(token))))
+        throw new UsageError(
+          "STEP_ROLLED_BACK: a rollback to a savepoint has undone the work around a step or a called service's write, which " +
+            "cannot be taken back, so the transaction cannot commit: take the step or make the call after that work has " +
+            "succeeded (see docs/guides/own-branches.md#savepoints)",
+        );
+    }
   }
 
   #release(name: string): void {

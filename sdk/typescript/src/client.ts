@@ -242,7 +242,8 @@ export class Assent<Db = never> {
   async join<T>(headers: IncomingHeaders, options: OwnOptions, work: (db: Db, tx: Tx<Db>) => T | PromiseLike<T>): Promise<T> {
     const own = this.#ownBranches();
     const id = transactionIn(headers);
-    const joined = new Joined(this.#api, this.#scope(RUN_TIMEOUT_MS + GRACE_MS, options), id, own.service);
+    const callTokens = headerIn(headers, "assent-call").match(/[^\s,]+/g) ?? [];
+    const joined = new Joined(this.#api, this.#scope(RUN_TIMEOUT_MS + GRACE_MS, options), id, own.service, callTokens);
     const unwatch = joined.watch();
     try {
       checkOptions("join", options, CALL_OPTIONS);
@@ -252,9 +253,11 @@ export class Assent<Db = never> {
         throw new UsageError("join cannot take lockAtBegin, because its transaction has already begun");
       if (keyOf(options))
         throw new UsageError("join cannot take an idempotency key: give it to the caller that begins the transaction");
-      return await own.prepare(joined, options.locks, (db) =>
+      const value = await own.prepare(joined, options.locks, (db) =>
         joined.perform(() => inside(id, () => work(db, new Tx(joined, db)))),
       );
+      await joined.reportWrite(options.locks);
+      return value;
     } catch (error) {
       joined.stop.request(error);
       if (error instanceof MaybePrepared) {
@@ -402,13 +405,16 @@ export class Assent<Db = never> {
   }
 }
 
-function transactionIn(headers: IncomingHeaders): string {
-  const name = "assent-transaction";
+function headerIn(headers: IncomingHeaders, name: string): string {
   const value =
     typeof headers.get === "function"
       ? headers.get(name)
       : Object.entries(headers).find(([key]) => key.toLowerCase() === name)?.[1];
-  const id = String(value ?? "").trim();
+  return String(value ?? "").trim();
+}
+
+function transactionIn(headers: IncomingHeaders): string {
+  const id = headerIn(headers, "assent-transaction");
   if (!/^[0-9a-f-]{36}$/.test(id))
     throw new UsageError(
       "the request needs one Assent-Transaction header with a transaction id: its sender must add tx.headers()",

@@ -4,27 +4,49 @@ import { Deadline } from "./deadline.js";
 import { messageOf, Rejected, UsageError } from "./errors.js";
 import { parse, stringify } from "./json.js";
 import type { Scope } from "./nodes.js";
-import type { Transaction } from "./transaction.js";
+import type { Lock, Transaction } from "./transaction.js";
+import type { StepBody } from "./tx.js";
 
 /** A called service's part in a transaction. Its steps have keys instead of numbers, so a retried join adds no duplicates. */
 export class Joined extends Attempt {
   readonly #api: Api;
   readonly #scope: Scope;
   readonly #service: string;
+  /** They came with the request that this join serves. */
+  readonly #callTokens: string[];
   #entered = false;
+  #hasClaimed = false;
+  /** Whether a step has done more than read. */
+  #hasWritten = false;
   #lastStep: Promise<unknown> | undefined;
   #conflict: unknown;
 
-  constructor(api: Api, scope: Scope, id: string, service: string) {
+  constructor(api: Api, scope: Scope, id: string, service: string, callTokens: string[]) {
     super(api, scope, id);
     this.#api = api;
     this.#scope = scope;
     this.#service = service;
+    this.#callTokens = callTokens;
   }
 
   /** Whether the function ran and sent no step. Unless it is prepared, its branch then votes no, and a retry may take it over. */
   get retryable(): boolean {
-    return this.#entered && !this.#lastStep;
+    return this.#entered && !this.#lastStep && !this.#hasClaimed;
+  }
+
+  override beginCall(): string[] {
+    return [...this.#callTokens, ...super.beginCall()];
+  }
+
+  override claimCall(token: string, service: string, locks: readonly Lock[]): Promise<boolean> {
+    this.#hasClaimed = true;
+    return super.claimCall(token, service, locks);
+  }
+
+  /** Tells the callers of a prepared join if it has written. That may wait, so the connection must be released. */
+  async reportWrite(locks: readonly Lock[]): Promise<void> {
+    if (!this.#hasWritten && locks.length > 0 && !locks.some(allowsWrites)) return;
+    for (const token of this.#callTokens) await this.claimCall(token, this.#service, locks);
   }
 
   override async enlist(operation: object): Promise<unknown> {
@@ -57,7 +79,7 @@ export class Joined extends Attempt {
   }
 
   /** The coordinator does not order steps that have keys, so they are sent one at a time. */
-  protected override async sendStep(step: number, route: "operations" | "locks", body: object, count: number): Promise<Taken> {
+  protected override async sendStep(step: number, route: "operations" | "locks", body: StepBody, count: number): Promise<Taken> {
     // The caller may reuse its payload object while the step is queued.
     const keyed = parse(stringify({ step_key: `own/${this.#service}/${step}`, ...body })) as object;
     const send = (): Promise<Taken> => this.send(route, keyed, count);
@@ -65,7 +87,10 @@ export class Joined extends Attempt {
     this.#lastStep = taken.catch((error: unknown) => {
       if (hasReason(error, "STEP_CONFLICT")) this.#conflict = error;
     });
-    return taken;
+    const locksForWriting = body.locks?.some(allowsWrites);
+    const response = await taken;
+    this.#hasWritten ||= locksForWriting ?? !response.isReadOnly;
+    return response;
   }
 
   /** Prevents the commit, even if the caller ignores this service's response. It returns whether that is confirmed. */
@@ -93,4 +118,5 @@ export class Joined extends Attempt {
   }
 }
 
+const allowsWrites = (lock: Lock): boolean => typeof lock === "string" || lock.mode !== "shared";
 const hasReason = (error: unknown, reason: string): boolean => error instanceof Rejected && error.reason === reason;

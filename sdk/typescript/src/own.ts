@@ -124,7 +124,7 @@ export class OwnBranches<Db> {
         (reason) => connection.interrupt?.(reason),
         async () => {
           const value = await connection.lend(work, savepoints.watch);
-          savepoints.check();
+          await savepoints.check((token) => attempt.claimCall(token, this.service, locks));
           attempt.stop.check();
           await this.#runScript(attempt, connection, script);
           return value;

@@ -11,6 +11,8 @@ export interface Steps {
   readonly id: string;
   readonly trace: Record<string, string> | undefined;
   readonly signal: AbortSignal;
+  /** Returns the tokens for a request to another service. */
+  beginCall(): string[];
   /** Sends a step, and returns what `pick` makes of its results. */
   step<T>(route: "operations" | "locks", body: StepBody, pick: (results: unknown[]) => T): Promise<T>;
 }
@@ -55,9 +57,13 @@ export class Tx<Db = never> {
     return this.#db;
   }
 
-  /** The headers with which a called service can `join` this transaction. */
+  /**
+   * The headers with which a called service can `join` this transaction. Call this for each request, where you send it. If
+   * the service writes, a rollback to a savepoint from before that place fails the transaction with `UsageError`.
+   */
   headers(): Record<string, string> {
-    return { ...this.#steps.trace, "Assent-Transaction": this.id };
+    const tokens = this.#steps.beginCall().join(",");
+    return { ...this.#steps.trace, "Assent-Transaction": this.id, ...(tokens && { "Assent-Call": tokens }) };
   }
 
   /**

@@ -104,6 +104,48 @@ void describe("a branch's savepoints", () => {
       await perform(assent, steps);
   });
 
+  test("fail the transaction only if a rollback undoes a call in which a service has written", async (t) => {
+    const [stock, depot] = [await createDatabase("SELECT"), await createDatabase("SELECT")];
+    cleanups.unshift(stock.drop, depot.drop);
+    await coordinator.startAgent("stock", stock.dsn);
+    await coordinator.startAgent("depot", depot.dsn);
+    const [assent, called, further] = [
+      client(t),
+      client(t, { own: fromPg(stock.pool, { service: "stock" }) }),
+      client(t, { own: fromPg(depot.pool, { service: "depot" }) }),
+    ];
+    const elsewhere = new AsyncResource("called service");
+    const joining =
+      (service, locks, work = () => {}) =>
+      (tx) =>
+        elsewhere.runInAsyncScope(() => service.join(tx.headers(), { locks }, (_db, joined) => work(joined)));
+    const SHARED = [{ key: "items", mode: "shared" }];
+    Object.assign(STEPS, {
+      write: joining(called, ["items"]),
+      "write without keys": joining(called, []),
+      read: joining(called, SHARED, (tx) => tx.lock([{ service: "stock", key: "prices", mode: "shared" }])),
+      "read and defer": joining(called, SHARED, STEPS.defer),
+      "read and lock": joining(called, SHARED, (tx) => tx.lock([{ service: "stock", key: "prices" }])),
+      "read and call": joining(called, SHARED, joining(further, ["items"])),
+      "two services": (tx) => {
+        const headers = tx.headers();
+        return Promise.all([called, further].map((service) => joining(service, ["items"])({ headers: () => headers })));
+      },
+      fail: (tx) => assert.rejects(joining(called, ["items"], (joined) => joined.db.query("SELECT 1/0"))(tx), /division/),
+      nothing: (tx) => tx.headers(),
+    });
+    const ROLLED_BACK = { name: "UsageError", message: /^STEP_ROLLED_BACK/ };
+    for (const call of ["write", "write without keys", "read and defer", "read and lock", "read and call", "two services"])
+      await assert.rejects(perform(assent, ["SAVEPOINT a", call, "ROLLBACK TO a"]), ROLLED_BACK, call);
+    for (const steps of [
+      ["SAVEPOINT a", "write", "SAVEPOINT b", "nothing", "ROLLBACK TO b"],
+      ["SAVEPOINT a", "read", "ROLLBACK TO a"],
+      ["SAVEPOINT a", "fail", "ROLLBACK TO a", "write"],
+      ["SAVEPOINT a", "two services", "RELEASE a"],
+    ])
+      await perform(assent, steps);
+  });
+
   test("may undo an immediate operation only if it reads", async (t) => {
     const ledger = await createDatabase("SELECT");
     cleanups.unshift(ledger.drop);
