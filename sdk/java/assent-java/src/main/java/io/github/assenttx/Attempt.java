@@ -11,6 +11,7 @@ import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Supplier;
 import java.util.function.UnaryOperator;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /** One try of an interactive transaction, or the part of one that a called service has joined. */
@@ -34,6 +35,11 @@ final class Attempt {
 
   /** The step key of the join, or null if the transaction began here. */
   private volatile @Nullable String joinKey;
+  /** They came with the request that a join serves. */
+  private volatile List<String> callTokens = List.of();
+  /** Set once a step has done more than read. */
+  private volatile boolean hasWritten;
+  private boolean hasClaimedCall;
   /** The snapshot of an own branch above READ COMMITTED. */
   private volatile @Nullable Snapshot snapshot;
   private int openSteps;
@@ -72,7 +78,7 @@ final class Attempt {
       Assent.Work<T, E> work) throws E {
     startWatching(Math.min(WATCH_MILLIS, options.idleTimeout.toMillis() / 3), () -> heartbeat(options.idleTimeout));
     try (LocalWork local = own == null ? null : enter(own, options, begun)) {
-      T result = perform(local, work);
+      T result = perform(local, own == null ? Json.NULL : own.heldLock(options.locks), work);
       Transaction committed = commit(options, local);
       if (own != null && local != null) {
         runHooks(local, own.service(), committed, options.deadline == null ? Deadline.after(SETTLE_TIMEOUT) : deadline);
@@ -83,16 +89,26 @@ final class Attempt {
     }
   }
 
-  <T extends @Nullable Object, E extends Throwable> T join(TxOptions options, OwnDatabase own, Assent.Work<T, E> work) throws E {
+  <T extends @Nullable Object, E extends Throwable> T join(TxOptions options, OwnDatabase own, @Nullable String callHeader,
+      Assent.Work<T, E> work) throws E {
     joinKey = "own/" + own.service();
+    callTokens = callHeader == null ? List.of() : Stream.of(callHeader.split("[\\s,]+")).filter(token -> !token.isEmpty()).toList();
     LocalWork entered = null;
-    try (LocalWork local = enter(own, options, null)) {
-      entered = local;
-      startWatching(WATCH_MILLIS, this::hasEnded);
-      return perform(local, work);
+    try {
+      Json held = own.heldLock(options.locks);
+      T result;
+      try (LocalWork local = enter(own, options, null)) {
+        entered = local;
+        startWatching(WATCH_MILLIS, this::hasEnded);
+        result = perform(local, held, work);
+      }
+      if (hasWritten || options.locks.isEmpty() || allowWrites(options.locks)) { // a claim may wait, so it holds no connection
+        callTokens.forEach(token -> claimCall(token, held));
+      }
+      return result;
     } catch (Throwable failure) {
       // A branch that was entered but not prepared votes no. A retry may replace it, unless that would commit this attempt's steps.
-      if (aborted == null && (entered == null || entered.maybePrepared() || stepNumbers.get() > 0)) {
+      if (aborted == null && (entered == null || entered.maybePrepared() || stepNumbers.get() > 0 || hasClaimedCall)) {
         RefusedJoin.abort(session, id, own);
       }
       throw failure;
@@ -102,12 +118,13 @@ final class Attempt {
   }
 
   /** Runs the function until it ends or is canceled. The exception that a cancellation provokes is replaced by the reason for it. */
-  private <T extends @Nullable Object, E extends Throwable> T perform(@Nullable LocalWork local, Assent.Work<T, E> work) throws E {
+  private <T extends @Nullable Object, E extends Throwable> T perform(@Nullable LocalWork local, Json heldLock, Assent.Work<T, E> work)
+      throws E {
     // A join's deadline bounds only its requests: the transaction may still commit.
     Canceler canceler = new Canceler(local, () -> aborted != null || joinKey == null && deadline.hasPassed());
     runningCanceler = canceler;
     try {
-      return runAndPrepare(local, work);
+      return runAndPrepare(local, heldLock, work);
     } catch (Exception failure) {
       canceler.stop();
       if (!canceler.provoked(failure) && !endedByAbort(failure)) {
@@ -139,7 +156,8 @@ final class Attempt {
     return new AssentException("transaction " + id + " is rolled back, because its deadline passed or its thread was interrupted", null);
   }
 
-  private <T extends @Nullable Object, E extends Throwable> T runAndPrepare(@Nullable LocalWork local, Assent.Work<T, E> work) throws E {
+  private <T extends @Nullable Object, E extends Throwable> T runAndPrepare(@Nullable LocalWork local, Json heldLock,
+      Assent.Work<T, E> work) throws E {
     T result = new Tx(this, payloads, local).<T, E>call(tx -> {
       T value = work.call(tx);
       checkHealthy();
@@ -150,7 +168,7 @@ final class Attempt {
     });
     checkHealthy();
     if (local != null) {
-      prepare(local);
+      prepare(local, heldLock);
     }
     return result;
   }
@@ -272,8 +290,39 @@ final class Attempt {
     }
   }
 
-  private static void prepare(LocalWork local) {
+  /** Returns the tokens for a request to another service: those that a join has received, and a new one for the own branch. */
+  List<String> beginCall(@Nullable LocalWork local) {
+    return local == null ? callTokens : Stream.concat(callTokens.stream(), Stream.of(local.calls().begin())).toList();
+  }
+
+  /**
+   * Takes the step whose key a call's token names, and returns false if another service has taken it. The step only repeats a lock that is
+   * held. See docs/internals/savepoints.md.
+   */
+  private boolean claimCall(String token, Json heldLock) {
+    hasClaimedCall = true;
     try {
+      send("/locks", Json.object("step_key", "call/" + token, "locks", List.of(heldLock)), view -> view);
+      return true;
+    } catch (RejectedException e) {
+      if (e.reason().equals("STEP_CONFLICT")) {
+        return false;
+      }
+      throw e;
+    }
+  }
+
+  private static boolean allowWrites(List<Lock> locks) {
+    return locks.stream().anyMatch(lock -> lock.mode() != Lock.Mode.SHARED);
+  }
+
+  private void prepare(LocalWork local, Json heldLock) {
+    try {
+      local.calls().lost().forEach((token, error) -> {
+        if (!claimCall(token, heldLock)) {
+          throw error;
+        }
+      });
       local.prepareOwn();
     } catch (SQLException e) {
       RuntimeException usual = local.translate(e);
@@ -410,6 +459,7 @@ final class Attempt {
         if (separate) {
           throw refuse(IN_INNER_TRANSACTION, null);
         }
+        hasWritten = true;
         counted.get().noteWrite();
       }
       return response.get("results").elements();
@@ -431,12 +481,10 @@ final class Attempt {
   }
 
   private AssentException notCounted(Exception cause) {
-    if (cause instanceof AssentException) {
-      return refuse(String.valueOf(cause.getMessage()), cause);
+    if (!(cause instanceof AssentException)) {
+      checkHealthy(); // an abort closes the connection
     }
-    checkHealthy(); // an abort closes the connection
-    return refuse("STEP_NOT_COUNTED: a step writes to its own branch, and that write failed, so the transaction cannot commit: close "
-        + "your rows, and roll back a failed statement, before you take a step" + StepCounter.GUIDE + ": " + cause.getMessage(), cause);
+    return refuse(StepCounter.notCounted(cause), cause);
   }
 
   /** Locks keys by service. The step lists the services in the order of their names, so that a repeated join sends the same body. */
@@ -451,11 +499,30 @@ final class Attempt {
       keys.forEach(key -> encoded.add(key.toJson(service)));
     });
     step("/locks", nextStep("locks", encoded), view -> view);
+    if (locks.values().stream().anyMatch(Attempt::allowWrites)) {
+      hasWritten = true;
+    }
   }
 
   /** Sends a step. {@code view} finds the transaction in the response. */
   private Json step(String route, Json body, UnaryOperator<Json> view) {
     beginStep();
+    try {
+      return send(route, body, view);
+    } catch (RejectedException e) {
+      if (e.reason().equals("OVERLOADED")) {
+        overloaded = e;
+      }
+      if (e.reason().equals("STEP_CONFLICT")) { // an earlier join took another step in its place
+        poison(String.valueOf(e.getMessage()));
+      }
+      throw e;
+    } finally {
+      endStep();
+    }
+  }
+
+  private Json send(String route, Json body, UnaryOperator<Json> view) {
     try {
       Json response = session.change(NewWork.STEP, "/v1/transactions/" + id + route, body, deadline,
           r -> Session.describes(view.apply(r), id));
@@ -469,16 +536,6 @@ final class Attempt {
       return response;
     } catch (NoResponseException e) {
       throw poison(String.valueOf(e.getMessage()));
-    } catch (RejectedException e) {
-      if (e.reason().equals("OVERLOADED")) {
-        overloaded = e;
-      }
-      if (e.reason().equals("STEP_CONFLICT")) { // an earlier join took another step in its place
-        poison(String.valueOf(e.getMessage()));
-      }
-      throw e;
-    } finally {
-      endStep();
     }
   }
 

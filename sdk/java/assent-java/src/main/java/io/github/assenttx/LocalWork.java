@@ -24,6 +24,7 @@ final class LocalWork implements AutoCloseable {
   private final Connection connection;
   private final ConnectionHandle handle;
   private final StepCounter steps = new StepCounter(this::raiseStepCount);
+  private final ServiceCalls calls = new ServiceCalls(steps);
   private final Thread thread = Thread.currentThread();
   private final PostgresBranch postgres;
   /** Null unless this is an own branch on MySQL. */
@@ -92,6 +93,10 @@ final class LocalWork implements AutoCloseable {
   /** Ties a step to the work around it. */
   StepCounter.Step countStep() throws SQLException {
     return steps.count();
+  }
+
+  ServiceCalls calls() {
+    return calls;
   }
 
   private int raiseStepCount(boolean isDoubtful) throws SQLException {

@@ -13,6 +13,11 @@ record OwnDatabase(String service, Database database) {
     return List.of(Json.object("service", service, "when", dialect.when(), "locks", Lock.encode(locks)));
   }
 
+  /** Returns a lock that a branch with these keys holds, so that a request for it changes nothing. */
+  Json heldLock(List<Lock> locks) {
+    return (locks.isEmpty() ? Lock.exclusive("/") : locks.getFirst()).toJson(service);
+  }
+
   /** Begins a branch's local transaction. Returns null if the deadline passes first, or the wait for a connection becomes pointless. */
   @Nullable LocalWork connect(Admission.Kind kind, TxOptions options, Deadline deadline, BooleanSupplier pointless) throws SQLException {
     Watchdog watchdog = new Watchdog(deadline, pointless);

@@ -56,6 +56,11 @@ final class StepCounter {
     return step;
   }
 
+  /** Returns whether a later count has shown that the step is rolled back. */
+  synchronized boolean isRolledBack(Step step) {
+    return step.isRolledBack;
+  }
+
   /** Ends the counting. */
   synchronized void close() {
     closed = true;
@@ -71,7 +76,15 @@ final class StepCounter {
   }
 
   static AssentException rolledBack() {
-    return new AssentException("STEP_ROLLED_BACK: a rollback to a savepoint has undone the work around a step, which cannot be taken "
-        + "back, so the transaction cannot commit: take the step after that work has succeeded" + GUIDE, null);
+    return new AssentException("STEP_ROLLED_BACK: a rollback to a savepoint has undone the work around a step or a called service's "
+        + "write, which cannot be taken back, so the transaction cannot commit: take the step or make the call after that work has "
+        + "succeeded" + GUIDE, null);
+  }
+
+  /** Returns the message for a write whose count has failed. */
+  static String notCounted(Throwable cause) {
+    return cause instanceof AssentException ? String.valueOf(cause.getMessage())
+        : "STEP_NOT_COUNTED: a step writes to its own branch, and that write failed, so the transaction cannot commit: close your rows, "
+            + "and roll back a failed statement, before you take a step" + GUIDE + ": " + cause.getMessage();
   }
 }

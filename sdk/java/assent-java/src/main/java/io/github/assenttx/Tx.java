@@ -25,6 +25,8 @@ import org.jspecify.annotations.Nullable;
 public final class Tx {
   /** The request header that names the caller's transaction. */
   public static final String HEADER = "Assent-Transaction";
+  /** The request header through which a called service reports that it has written. Its value differs for each request. */
+  public static final String CALL_HEADER = "Assent-Call";
 
   private static final ThreadLocal<Tx> CURRENT = new ThreadLocal<>();
 
@@ -85,11 +87,18 @@ public final class Tx {
     attempt.interruptOnAbort();
   }
 
-  /** Returns the headers with which a called service can {@linkplain Assent#join join}. */
+  /**
+   * Returns the headers with which a called service can {@linkplain Assent#join join}. Call this for each request, where you send it. If
+   * the service writes, a rollback of the own branch to a savepoint from before that place fails the transaction.
+   */
   public Map<String, String> headers() {
     attempt.checkOpen();
     Map<String, String> headers = new HashMap<>(attempt.trace());
     headers.put(HEADER, id());
+    List<String> tokens = attempt.beginCall(local);
+    if (!tokens.isEmpty()) {
+      headers.put(CALL_HEADER, String.join(",", tokens));
+    }
     return Map.copyOf(headers);
   }
 

@@ -9,7 +9,7 @@ public final class AssentFeignInterceptor implements RequestInterceptor {
   @Override
   public void apply(RequestTemplate request) {
     FeignCalls.transaction().ifPresent(tx -> tx.headers().forEach((name, value) -> {
-      if (name.equals(Tx.HEADER) || !request.headers().containsKey(name)) {
+      if (name.equals(Tx.HEADER) || name.equals(Tx.CALL_HEADER) || !request.headers().containsKey(name)) {
         request.removeHeader(name).header(name, value);
       }
     }));

@@ -15,7 +15,8 @@ public final class AssentRequestInterceptor implements ClientHttpRequestIntercep
   @Override
   public ClientHttpResponse intercept(HttpRequest request, byte[] body, ClientHttpRequestExecution execution) throws IOException {
     Tx.find().ifPresent(tx -> tx.headers().forEach((name, value) -> {
-      if (name.equals(Tx.HEADER) || request.getHeaders().getFirst(name) == null) { // the client's own trace context is more precise
+      // The client's own trace context is more precise.
+      if (name.equals(Tx.HEADER) || name.equals(Tx.CALL_HEADER) || request.getHeaders().getFirst(name) == null) {
         request.getHeaders().set(name, value);
       }
     }));

@@ -235,6 +235,24 @@ class MySqlIT {
   }
 
   @Test
+  void callsCountInTheirSavepoints() throws Exception {
+    try (HikariDataSource pool = DATABASE.pool(4); HikariDataSource ledger = SERVER.database(NAME + "_ledger").pool(4)) {
+      Assent caller = coordinator.client().own("shop-db", Database.of(pool).withIsolation(Database.Isolation.READ_COMMITTED)).build();
+      Assent called = coordinator.client().own("ledger", Database.of(ledger).withIsolation(Database.Isolation.READ_COMMITTED)).build();
+      CallsInSavepoints calls = new CallsInSavepoints(caller, called);
+      calls.check();
+
+      JdbcTemplate streaming = new JdbcTemplate(jdbc.getDataSource());
+      streaming.setFetchSize(Integer.MIN_VALUE);
+      notes.run(() -> {
+        streaming.query("SELECT 1", (RowCallbackHandler) _ -> calls.write(Tx.current()));
+        write("kept");
+      });
+      Await.equal(List.of("kept"), MySqlIT::written);
+    }
+  }
+
+  @Test
   void stepDuringAStreamFailsTheTransaction() {
     JdbcTemplate streaming = new JdbcTemplate(jdbc.getDataSource());
     streaming.setFetchSize(Integer.MIN_VALUE);

@@ -74,7 +74,7 @@ final class OverlappingSteps {
     });
   }
 
-  private static void readCursor(Tx tx) throws SQLException {
+  static void readCursor(Tx tx) throws SQLException {
     try (Statement query = tx.db().createStatement()) {
       query.setFetchSize(1);
       int sum = 0;

@@ -33,6 +33,8 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
+import org.postgresql.PGConnection;
+import org.postgresql.copy.CopyIn;
 
 /** Tests how an own branch on PostgreSQL enters, and how it seals and prepares in one round trip. */
 @Timeout(300)
@@ -42,6 +44,7 @@ public class OwnEntryTest {
 
   @AutoClose
   private static Servers servers;
+  private static Postgres ledger;
   @AutoClose
   private final HikariDataSource pool = servers.database.pool(4);
   private final List<LocalTransaction.End> ends = new CopyOnWriteArrayList<>();
@@ -102,7 +105,8 @@ public class OwnEntryTest {
         CREATE TABLE slow (n int);
         CREATE FUNCTION block() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM pg_sleep(200); RETURN NULL; END $$;
         CREATE CONSTRAINT TRIGGER block AFTER INSERT ON slow INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION block()""");
-    servers.coordinator.startAgent("ledger", servers.createDatabase("SELECT 1").uri().toString());
+    ledger = servers.createDatabase("SELECT 1");
+    servers.coordinator.startAgent("ledger", ledger.uri().toString());
   }
 
   @BeforeEach
@@ -172,6 +176,30 @@ public class OwnEntryTest {
     }));
     assertEquals(List.of(LocalTransaction.End.ROLLBACK), ends);
     assertEquals(List.of(), notes());
+  }
+
+  @Test
+  void callsCountInTheirSavepoints() throws Exception {
+    Postgres depot = servers.createDatabase("SELECT 1");
+    servers.coordinator.startAgent("depot", depot.uri().toString());
+    try (HikariDataSource ledgerPool = ledger.pool(3); HikariDataSource depotPool = depot.pool(3)) {
+      Assent called = servers.coordinator.client().own("ledger", Database.of(ledgerPool)).build();
+      CallsInSavepoints calls = new CallsInSavepoints(assent, called);
+      calls.check();
+      calls.checkChain(new CallsInSavepoints(called, servers.coordinator.client().own("depot", Database.of(depotPool)).build()));
+
+      assent.run(tx -> { // the call does not wait for the COPY
+        CopyIn copy = tx.db().unwrap(PGConnection.class).getCopyAPI().copyIn("COPY note FROM STDIN");
+        calls.write(tx);
+        copy.endCopy();
+      });
+      failure(AssentException.class, "STEP_NOT_COUNTED", () -> assent.run(tx -> {
+        Postgres.update(tx.db(), "SAVEPOINT s");
+        assertThrows(SQLException.class, () -> Postgres.update(tx.db(), "SELECT 1/0"));
+        calls.write(tx);
+        Postgres.update(tx.db(), "ROLLBACK TO s");
+      }));
+    }
   }
 
   @Test
