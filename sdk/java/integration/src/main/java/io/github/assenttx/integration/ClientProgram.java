@@ -99,7 +99,7 @@ record ClientProgram(Database database, Effects effects) {
     } else if (request.has("rollback")) {
       response.put("outcome", "ok").put("state", assent.rollback(request.get("rollback").asText()).state());
     } else if (request.has("join")) {
-      assent.join(name -> request.get("join").asText(), options(request), tx -> steps(tx, request));
+      assent.join(Map.of(Tx.HEADER, request.get("join").asText())::get, options(request), tx -> steps(tx, request));
       response.put("outcome", "ok");
     } else {
       response.set("results", assent.call(options(request), tx -> {
