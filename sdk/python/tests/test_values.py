@@ -118,14 +118,21 @@ def test_values_without_json_are_rejected(value):
 
 
 def test_members_keep_their_spelling():
-    assert _json.members(' { "a" : 1.50 , "b":[ "}" ] } ') == {"a": "1.50", "b": '[ "}" ]'}
-    assert _json.elements("[ ]") == []
+    assert _json.split_call(' { "a" : 1.50 , "b":[ "}" ] } ') == ({"a": "1.50", "b": '[ "}" ]'}, [])
+    assert _json.split_call('{"operations": [ {"a": 1.0} , {} ], "b": 2}') == ({"b": "2"}, [{"a": "1.0"}, {}])
+    assert _json.split_call('{"operations": [{}], "operations": [ ]}') == ({}, [])
+
+
+@pytest.mark.parametrize("operations", ["null", "{}", "[1]", "[{},]", "[{}", '[{"a":}]'])
+def test_malformed_operations_are_rejected(operations):
+    with pytest.raises(ValueError, match=r"JSON|Expecting"):
+        _json.split_call(f'{{"operations": {operations}}}')
 
 
 @pytest.mark.parametrize("text", ["", "[]", "{", '{"a":1,}', '{"a":1}x', "{1:2}", '{"a":NaN}', '{"a":' + "[" * 10**5])
 def test_malformed_objects_are_rejected(text):
     with pytest.raises(ValueError, match=r"JSON|Expecting"):
-        _json.members(text)
+        _json.split_call(text)
 
 
 def test_ids_are_uuid7():

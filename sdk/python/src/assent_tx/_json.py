@@ -1,8 +1,11 @@
 """JSON that keeps every digit, and access to the raw text of a value."""
 
 import dataclasses
+import functools
 import json
+import operator
 import re
+import secrets
 import sys
 from collections.abc import Callable, Mapping
 from datetime import date, time
@@ -13,14 +16,10 @@ from uuid import UUID
 
 from . import _pydantic
 
-
-class _HasDecimal(Exception):
-    """The standard encoder cannot write a Decimal as a number."""
+_PLACEHOLDER = secrets.token_hex(16)
 
 
 def _simplify(value: Any) -> Any:
-    if isinstance(value, Decimal):
-        raise _HasDecimal
     if isinstance(value, Enum):
         return value.value
     if isinstance(value, UUID):
@@ -47,28 +46,33 @@ def _reject_constant(name: str) -> NoReturn:
     raise ValueError(f"{name} is not a JSON number")
 
 
-_encode = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=_simplify).encode
 _decode = json.JSONDecoder(parse_float=Decimal, parse_constant=_reject_constant).decode
 _skip = json.JSONDecoder(parse_float=len, parse_int=len, parse_constant=_reject_constant).raw_decode
 _TOKEN = re.compile(r"[ \t\n\r]*(.?)", re.DOTALL)
 
 
-def _write(value: Any) -> str:
-    if isinstance(value, Decimal):
-        return str(value) if value.is_finite() else _reject_constant(str(value))
-    try:
-        return _encode(value)
-    except _HasDecimal:
-        if isinstance(value, dict):  # the encoder converts each key: {"key":0} without its ends
-            return "{" + ",".join(_encode({k: 0})[1:-2] + _write(v) for k, v in value.items()) + "}"
-        if isinstance(value, list | tuple):
-            return "[" + ",".join(map(_write, value)) + "]"
-        return _write(_simplify(value))
+def _write(value: Any, placeholder: str) -> str:
+    """The standard encoder cannot write a Decimal as a number, so it writes a placeholder, which is then replaced."""
+    numbers: list[str] = []
+
+    def simplify(value: Any) -> Any:
+        if not isinstance(value, Decimal):
+            return _simplify(value)
+        numbers.append(str(value) if value.is_finite() else _reject_constant(str(value)))
+        return placeholder
+
+    text = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=simplify)
+    if not numbers:
+        return text
+    first, *rest = text.split(f'"{placeholder}"')
+    if len(rest) != len(numbers):  # the value's own text has the placeholder too
+        return _write(value, secrets.token_hex(16))
+    return first + "".join(map(operator.add, numbers, rest, strict=True))
 
 
 def dumps(value: Any) -> bytes:
     """Encode a value. A lone surrogate becomes a JSON escape."""
-    return _write(value).encode(errors="backslashreplace")
+    return _write(value, _PLACEHOLDER).encode(errors="backslashreplace")
 
 
 def loads(text: str | bytes) -> Any:
@@ -79,35 +83,40 @@ def loads(text: str | bytes) -> Any:
         raise ValueError("the JSON is nested too deeply, or has a number out of range") from error
 
 
-def members(text: str) -> dict[str, str]:
-    """Return the members of an object, each with its value as it is spelled."""
-    found: dict[str, str] = {}
+def split_call(text: str) -> tuple[dict[str, str], list[dict[str, str]]]:
+    """Return the members of a call and those of each of its operations, with their values as they are spelled."""
+    call: dict[str, str] = {}
+    operations: list[dict[str, str]] = []
 
-    def read(at: int) -> int:
+    def spelled(into: dict[str, str], name: str, at: int) -> int:
+        end = _skip(text, at)[1]
+        into[name] = text[at:end]
+        return end
+
+    def operation(at: int) -> int:
+        operations.append({})
+        return _walk_object(text, at, functools.partial(spelled, operations[-1]))
+
+    def member(name: str, at: int) -> int:
+        if name != "operations":
+            return spelled(call, name, at)
+        operations.clear()  # the last of several members with one name counts
+        return _walk(text, at, "[]", operation)
+
+    if _token(text, _walk_object(text, 0, member))[0]:
+        raise ValueError("text follows the JSON object")
+    return call, operations
+
+
+def _walk_object(text: str, at: int, read: Callable[[str, int], int]) -> int:
+    def member(at: int) -> int:
         name, at = _skip(text, at)
         colon, at = _token(text, at)
         if colon != ":" or not isinstance(name, str):
             raise ValueError("not a JSON object")
-        start = _token(text, at + 1)[1]
-        end = _skip(text, start)[1]
-        found[name] = text[start:end]
-        return end
+        return read(name, _token(text, at + 1)[1])
 
-    _walk(text, "{}", read)
-    return found
-
-
-def elements(text: str) -> list[str]:
-    """Return the elements of an array as they are spelled."""
-    found: list[str] = []
-
-    def read(at: int) -> int:
-        end = _skip(text, at)[1]
-        found.append(text[at:end])
-        return end
-
-    _walk(text, "[]", read)
-    return found
+    return _walk(text, at, "{}", member)
 
 
 def _token(text: str, at: int) -> tuple[str, int]:
@@ -116,8 +125,9 @@ def _token(text: str, at: int) -> tuple[str, int]:
     return match[1], match.start(1)
 
 
-def _walk(text: str, brackets: str, read: Callable[[int], int]) -> None:
-    token, at = _token(text, 0)
+def _walk(text: str, at: int, brackets: str, read: Callable[[int], int]) -> int:
+    """Call `read` at each item of an object or array. Both functions return where the text that they have read ends."""
+    token, at = _token(text, at)
     if token == brackets[0]:
         token, at = _token(text, at + 1)
         try:
@@ -127,6 +137,6 @@ def _walk(text: str, brackets: str, read: Callable[[int], int]) -> None:
                     token, at = _token(text, read(_token(text, at + 1)[1]))
         except RecursionError as error:
             raise ValueError("the JSON is nested too deeply") from error
-        if token == brackets[1] and not _token(text, at + 1)[0]:
-            return
+        if token == brackets[1]:
+            return at + 1
     raise ValueError("not a JSON object" if brackets == "{}" else "not a JSON array")
