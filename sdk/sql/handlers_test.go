@@ -4,14 +4,23 @@ package sdksql_test
 
 import (
 	"database/sql"
+	"fmt"
+	"strings"
 	"sync"
 	"testing"
 
+	"github.com/assent-tx/assent/internal/sdk/pghandler"
 	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
 const swallowing = `CREATE TABLE busy ();
 	CREATE FUNCTION try_busy() RETURNS void LANGUAGE plpgsql AS 'BEGIN LOCK busy; EXCEPTION WHEN OTHERS THEN END'`
+
+// These statements decide whether a session's latest search for handlers is recent, however long a test takes.
+const (
+	trustSearch    = `SET assent.handlers_until = '1e15'`
+	distrustSearch = `SET assent.handlers_until = '0'`
+)
 
 // wantTimeouts checks the work's lock timeout and statement timeout.
 func (b *bank) wantTimeouts(both string) {
@@ -105,7 +114,61 @@ func unchangedFunctionsAreNotSearched(t *testing.T, b *bank) {
 	}
 	first, second := searchesAfterBranch(), searchesAfterBranch()
 	b.exec(`CREATE OR REPLACE FUNCTION noted(text, text) RETURNS bool LANGUAGE sql AS $$ SELECT nextval('public.searches') < -1 $$`)
+	_, err := db.Exec(distrustSearch)
+	testkit.NoError(t, err)
 	if changed := searchesAfterBranch(); first == "0" || second != first || changed == second {
 		t.Errorf("the searches numbered %s, then %s, and %s after a function had changed", first, second, changed)
 	}
+}
+
+// The cost of a branch must not grow with the number of functions, so a session reads them only once in a while.
+func recentSearchesAreTrusted(t *testing.T, b *bank) {
+	const functions = 500
+	b.db.SetMaxOpenConns(1)
+	b.exec(fmt.Sprintf(`DO $$ BEGIN FOR i IN 1..%d LOOP
+		EXECUTE concat('CREATE FUNCTION unused', i, '() RETURNS int LANGUAGE sql AS ''SELECT 1'''); END LOOP; END $$`, functions))
+	b.wantTimeouts("300ms 0")
+	rowsRead := func() int {
+		const read = `SELECT pg_stat_get_xact_tuples_returned('pg_proc'::regclass)
+			+ pg_stat_get_xact_tuples_returned('pg_proc_oid_index'::regclass)`
+		tx := b.begin(sql.LevelDefault)
+		defer func() { _ = tx.Rollback() }()
+		var before, after int
+		testkit.NoError(t, tx.QueryRow(read).Scan(&before))
+		if entered, err := callFunction(t.Context(), tx, "enter_watched", newBranch(operation{}).request("prepare")); !entered.Work {
+			t.Fatalf("got %+v, %v; want work", entered, err)
+		}
+		testkit.NoError(t, tx.QueryRow(read).Scan(&after))
+		return after - before
+	}
+	b.exec(trustSearch)
+	trusting := rowsRead()
+	b.exec(distrustSearch)
+	if distrusting := rowsRead(); trusting >= functions || distrusting < functions {
+		t.Fatalf("a branch read %d functions after a recent search, and %d after an old one", trusting, distrusting)
+	}
+
+	const now = `date_part('epoch', clock_timestamp())`
+	began := b.value(`SELECT floor(` + now + `)::bigint`)
+	b.wantTimeouts("300ms 0")
+	b.wantValue("true", `SELECT (current_setting('assent.handlers_until')::float8 - 10 BETWEEN `+began+` AND `+now+`)::text`)
+}
+
+// A session may not know yet that a function has gained a handler. Its work must still not commit without that function's write.
+func outdatedSearchesLoseNoWrite(t *testing.T, b *bank) {
+	holder := b.as("postgres")
+	b.db.SetMaxIdleConns(1) // all branches use one session, but a watcher could still connect
+	b.exec(`CREATE FUNCTION try_busy() RETURNS void LANGUAGE plpgsql AS 'BEGIN END'`)
+	want(t, b, newBranch(operation{Then: []string{`SELECT pg_sleep(0.4)`}}).with("one_phase", true), "prepare", 200, `"yes"`)
+	b.exec(strings.Replace(swallowing, "CREATE FUNCTION", "CREATE OR REPLACE FUNCTION", 1), trustSearch)
+
+	_, err := holder.begin(sql.LevelDefault).Exec(`LOCK busy`)
+	testkit.NoError(t, err)
+	c := newBranch(operation{Then: []string{`SELECT try_busy()`}}).with("one_phase", true)
+	want(t, b, c, "prepare", 200, "55P03, retryable: "+pghandler.Caught)
+	want(t, b, c, "do", 503, "is retried")
+	b.wantEffects(c, 0)
+
+	b.exec(distrustSearch)
+	b.wantTimeouts("0 0")
 }

@@ -28,7 +28,7 @@ const UserFunctions = `FROM pg_catalog.pg_proc WHERE oid >= 16384 AND
 	CASE WHEN pronamespace::regnamespace::text IN ('assent_v1', 'assent_local', 'assent_change') THEN false ELSE `
 
 // Functions is a FROM clause with a WHERE clause, for the functions that may catch a lock timeout. In a language that an
-// extension has added, such as PL/Python, any function may. assent_v1.begin_work repeats this condition.
+// extension has added, such as PL/Python, any function may. assent_v1.has_handlers repeats this condition.
 const Functions = UserFunctions + `prolang >= 16384
 	OR prosrc ~* 'exception.*when.*[[:<:]](others|lock_not_available|object_not_in_prerequisite_state|55P03|55000)[[:>:]]' END`
 
@@ -36,7 +36,7 @@ const Functions = UserFunctions + `prolang >= 16384
 const Exists = `EXISTS (SELECT ` + Functions + `)`
 
 // Fingerprint is an SQL expression whose text changes when a function is added, changed or dropped. Until then, the result of
-// Exists stays valid. It is cheap, because it reads no function's text. assent_v1.begin_work repeats this expression.
+// Exists stays valid. It is cheap, because it reads no function's text. assent_v1.has_handlers repeats this expression.
 const Fingerprint = `(SELECT pg_catalog.concat(count(*), ' ', sum(xmin::text::bigint)) FROM pg_catalog.pg_proc WHERE oid >= 16384)`
 
 // Lifetime is how long the result of Exists may be cached without a look at the Fingerprint.
