@@ -36,6 +36,10 @@ const (
 	releaseCheckUs = 5_000
 	// expiryMarginMs is how long before the expiry of its id a submission stops waiting. It covers a client's backoff.
 	expiryMarginMs = 2_000
+	// waitingRequestBytes is the memory that a node needs to keep a request waiting, mostly for a goroutine's stack.
+	waitingRequestBytes = 24 << 10
+	// postponedBytes covers a postponed submission and its entries in the indexes, apart from the text of its key.
+	postponedBytes = 512
 )
 
 // postponements holds a leader's postponed submissions. A submission is removed when its id gets a record, or
@@ -43,14 +47,33 @@ const (
 type postponements struct {
 	byID  map[txnid.ID][]*postponed // duplicates of a submission may wait at the same time
 	byKey map[ownedKey]int          // the number of submissions with each idempotency key
-	all   flow.Heap[*postponed, postponedOrder]
-	bytes int64 // the estimated memory of their requests
+	// byKeyText is like byKey, but summed over the owners.
+	byKeyText map[string]int
+	all       flow.Heap[*postponed, postponedOrder]
+	bytes     int64 // the estimated memory of the submissions and their requests
 
 	byService map[string]*line
 	lines     flow.Heap[*line, lineOrder]
 
 	// inheritedUntilUs is until when the retry of a submission that the previous leader had postponed may arrive.
 	inheritedUntilUs int64
+}
+
+func newPostponements() postponements {
+	return postponements{
+		byID: map[txnid.ID][]*postponed{}, byKey: map[ownedKey]int{}, byKeyText: map[string]int{}, byService: map[string]*line{},
+	}
+}
+
+// count adds a submission with the given key to the totals if sign is 1, and subtracts it if sign is -1.
+func (p *postponements) count(key ownedKey, sign int) {
+	p.bytes += int64(sign * (postponedBytes + len(key.key)))
+	if p.byKey[key] += sign; p.byKey[key] == 0 {
+		delete(p.byKey, key)
+	}
+	if p.byKeyText[key.key] += sign; p.byKeyText[key.key] == 0 {
+		delete(p.byKeyText, key.key)
+	}
 }
 
 // ownedKey is an idempotency key, which may be empty, and the identity that uses it.
@@ -139,7 +162,7 @@ func (s *Shard) postpone(ev *Submit, w waiter, service string) {
 		}
 		sub = &postponed{id: ev.ID, key: key}
 		all.byID[ev.ID] = append(all.byID[ev.ID], sub)
-		all.byKey[key]++
+		all.count(key, 1)
 		heap.Push(&all.all, sub)
 	}
 	if sub.line != l {
@@ -184,7 +207,7 @@ func (w *postponed) leaveLine() {
 // countRequest adds a submission's request to the totals if sign is 1, and subtracts it if sign is -1. It also sets the
 // submission's timer.
 func (s *Shard) countRequest(w *postponed, sign int, dueUs int64) {
-	bytes := int64(sign) * txn.ProposedMemory(len(w.request.Begin), 1)
+	bytes := int64(sign) * (txn.ProposedMemory(len(w.request.Begin), 1) + waitingRequestBytes)
 	s.requests.waiting += sign
 	s.postponed.bytes += bytes
 	w.line.requests += sign
@@ -209,7 +232,6 @@ func (s *Shard) resubmit(w *postponed) {
 	}
 	ev := s.takeRequest(w)
 	w.leaveLine()
-	ev.waited = true
 	s.caller = w.caller
 	s.submit(ev)
 	s.caller = Caller{}
@@ -220,9 +242,7 @@ func (s *Shard) forgetPostponed(w *postponed) {
 	all := &s.postponed
 	w.leaveLine()
 	heap.Remove(&all.all, w.index)
-	if all.byKey[w.key]--; all.byKey[w.key] == 0 {
-		delete(all.byKey, w.key)
-	}
+	all.count(w.key, -1)
 	all.byID[w.id] = slices.DeleteFunc(all.byID[w.id], func(other *postponed) bool { return other == w })
 	if len(all.byID[w.id]) == 0 {
 		delete(all.byID, w.id)
@@ -330,19 +350,29 @@ func (s *Shard) advanceLine(l *line) {
 	heap.Fix(&s.postponed.lines, l.index)
 }
 
+// releaseFrom lets submissions begin until releaseWindow is full.
+//
+// The lookup of an idempotency key usually becomes outdated during the wait. The shard then rejects the request, and the
+// driver repeats the lookup and sends the submission again at once. Such a submission keeps its place in the window.
 func (s *Shard) releaseFrom(l *line) {
 	l.released = slices.DeleteFunc(l.released, func(t released) bool {
 		r := s.runs[t.id]
-		undecided := s.IsProposed(t.id) || r != nil && !r.t.Status.Decided()
+		undecided := s.awaitsResend(t.id) || s.IsProposed(t.id) || r != nil && !r.t.Status.Decided()
 		return !undecided || s.now.MonoUs-t.atUs >= releasedForUs
 	})
 	for l.queue.Len() > 0 && len(l.released) < releaseWindow {
 		w := l.first()
+		resent := w.request != nil && w.key.key != "" && w.request.Idempotency.AbsentBelow <= s.forgottenKeys.last(w.id)
 		s.resubmit(w)
-		if s.IsProposed(w.id) {
+		if resent || s.IsProposed(w.id) {
 			l.released = append(l.released, released{w.id, s.now.MonoUs})
 		}
 	}
+}
+
+// awaitsResend reports whether a submission has left its line, and has neither a record nor a place in another line.
+func (s *Shard) awaitsResend(id txnid.ID) bool {
+	return slices.ContainsFunc(s.postponed.byID[id], func(w *postponed) bool { return w.line == nil })
 }
 
 // nextUs returns when advancePostponed next has work, or limitUs if that is earlier.
@@ -377,11 +407,7 @@ func (s *Shard) expectPostponed(open int) {
 func (s *Shard) MayBeginWithKey(owner, key string, nowUs int64) bool {
 	waiting := s.postponed.byKey[ownedKey{owner, key}] + s.postponed.byKey[ownedKey{"", key}]
 	if owner == "" { // as in txn.State.KeyHolder
-		for k, n := range s.postponed.byKey { // order does not matter: they are added
-			if k.key == key {
-				waiting += n
-			}
-		}
+		waiting = s.postponed.byKeyText[key]
 	}
 	return waiting > 0 || nowUs < s.postponed.inheritedUntilUs
 }

@@ -5,8 +5,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-
-	"github.com/assent-tx/assent/internal/core/txn"
 )
 
 // transfer is a submission to the healthy service "a" and to "b".
@@ -33,7 +31,7 @@ func (p play) wantNothingPostponed() {
 	p.t.Helper()
 	p.do("after %d; after 1000", retryGraceUs/1000)
 	all := &p.sh.postponed
-	if len(all.byID)+len(all.byKey)+len(all.byService)+all.all.Len()+all.lines.Len() > 0 || all.bytes != 0 {
+	if len(all.byID)+len(all.byKey)+len(all.byKeyText)+len(all.byService)+all.all.Len()+all.lines.Len() > 0 || all.bytes != 0 {
 		p.t.Fatalf("left behind: %+v", all)
 	}
 }
@@ -119,6 +117,28 @@ func TestWaitingSubmissionsBeginInOrderAndGradually(t *testing.T) {
 	wantBegun(next+1+releaseWindow, releaseWindow-1)
 }
 
+// The shard forgets transactions during the wait, which outdates the lookups of idempotency keys. The driver then repeats
+// the lookup, and sends the submission again.
+func TestWaitingSubmissionsWithKeysBeginGraduallyToo(t *testing.T) {
+	p := outageOfB(t, scenarioDefaults())
+	const first, next = 2, 2 + releaseWindow
+	for i := range 3 * releaseWindow {
+		p.do("submit t%d %s key=order%d", first+i, transfer, i)
+	}
+	wantReleased := func(n int) {
+		t.Helper()
+		if got := p.count("IDEMPOTENCY_KEY_IN_USE"); got != n {
+			t.Fatalf("%d were released, want %d", got, n)
+		}
+	}
+	p.sh.forgottenKeys.inherited = 1
+	p.do("answer t1 0 yes; after 100")
+	wantReleased(releaseWindow)
+	p.sh.forgottenKeys.inherited = 0 // as if the lookup had been repeated
+	p.do("submit t2 %s key=order0; after 5", transfer).shows("BEGIN t2").wantWaiting("b", 2*releaseWindow)
+	p.do("answer t2 0 yes; answer t2 1 yes; after 5").shows(fmt.Sprintf("BEGIN t%d", next)).wantWaiting("b", 2*releaseWindow-1)
+}
+
 func TestSubmissionWaitsForEachUnreachableServiceWithOneDeadline(t *testing.T) {
 	p := outageOfB(t, scenarioDefaults()).do("submit t2 c timeout=600000; answer t2 0 down; after 1000; answer t2 0 down")
 	p.do("submit t3 b c awaits timeout=10000; after 6000; answer t1 0 yes").wantWaiting("b", 0).wantWaiting("c", 1).lacks("t3")
@@ -175,6 +195,9 @@ func TestWaitingSubmissionKeepsItsOwner(t *testing.T) {
 	if !p.sh.MayBeginWithKey("shop", "order", p.nowUs) || p.sh.MayBeginWithKey("mall", "order", p.nowUs) {
 		t.Error("the key does not belong to its owner alone")
 	}
+	if !p.sh.MayBeginWithKey("", "order", p.nowUs) || p.sh.MayBeginWithKey("", "other", p.nowUs) {
+		t.Error("a caller without a name does not see exactly the keys of all owners")
+	}
 	p.do("rollback t2").shows("NOT_OWNER").wantWaiting("b", 1)
 	p.do("answer t1 0 yes").shows("BEGIN t2").do("rollback t2").shows("NOT_OWNER")
 }
@@ -218,7 +241,8 @@ func TestWaitingSubmissionsAreLimitedAndLeaveRoomForOthers(t *testing.T) {
 func TestWaitingSubmissionsCountAsMemory(t *testing.T) {
 	p := outageOfB(t, scenarioDefaults())
 	before := p.sh.MemoryUse()
-	budget := before.Open + 20*txn.ProposedMemory(0, 1)
+	const measured = 24 << 10 // what a node needs for a waiting request, mostly for its goroutine's stack
+	budget := before.Open + 20*measured
 	p.step(&Memory{Nodes: []NodeMemory{{Name: "n", BudgetBytes: budget, Use: before}}, Counted: before})
 	for i := 2; p.count("OVERLOADED") == 0; i++ {
 		if p.do("submit t%d %s", i, transfer); i > 20 {
