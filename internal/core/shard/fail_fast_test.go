@@ -2,11 +2,11 @@ package shard
 
 import "testing"
 
-// voterFailing returns a shard at which service "a" has failed t1's prepare, and has kept failing for 6 s.
+// voterFailing returns a shard at which service "a" has not accepted a connection for t1's prepare for 6 s.
 func voterFailing(t *testing.T, options string) play {
 	t.Helper()
-	p := newPlay(t, scenarioDefaults()).do("submit t1 a X a/k decided-by=db timeout=600000 %s; answer t1 0 lost", options)
-	p.do("after 4000; answer t1 0 lost").lacks("ABORT")
+	p := newPlay(t, scenarioDefaults()).do("submit t1 a X a/k decided-by=db timeout=600000 %s; answer t1 0 down", options)
+	p.do("after 4000; answer t1 0 down").lacks("ABORT")
 	return p.do("after 2000")
 }
 
@@ -38,9 +38,65 @@ func TestFailFastWaitsForASlowCallWhileAnotherFails(t *testing.T) {
 	p.do("answer t2 0 yes").shows("with the mark")
 }
 
+func TestFailFastTellsAnOutageFromAServiceThatWorks(t *testing.T) {
+	const order = "decided-by=db timeout=600000 fail-fast"
+	for name, c := range map[string]struct {
+		operation, response string
+		orders, attempts    int
+		outage              bool
+	}{
+		"one bad payload":          {"a", "lost", 1, 4, false},
+		"slow prepares":            {"a", "lost timeout", 2, 2, false},
+		"429":                      {"a", "lost cause=RATE_LIMITED", 2, 4, false},
+		"202":                      {"undoable=a", "lost cause=IN_PROGRESS", 2, 4, false},
+		"row locks":                {"a", "lost cause=LOCK_CONFLICT", 2, 4, false},
+		"errors for all orders":    {"a", "lost", 2, 2, true},
+		"errors for all actions":   {"undoable=a", "lost", 2, 2, true},
+		"the longest attempt too":  {"a", "lost timeout", 2, 3, true},
+		"no connection for action": {"undoable=a", "unreached cause=SILENT", 1, 2, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := newPlay(t, scenarioDefaults()).do("after 1")
+			for i := range c.orders {
+				p.do("submit t%d %s %s", i+1, c.operation, order)
+			}
+			aborts := 0
+			for range c.attempts {
+				for i := range c.orders {
+					p.do("answer t%d 0 %s", i+1, c.response)
+				}
+				aborts += p.do("after 3000").count("ABORT")
+			}
+			rejected := p.do("submit t9 %s %s", c.operation, order).count("OVERLOADED") > 0
+			if aborts > 0 != c.outage || rejected != c.outage {
+				t.Errorf("%d aborts, and a new order is rejected: %t", aborts, rejected)
+			}
+		})
+	}
+}
+
+func TestFailFastGivesUpOnAVoterThatLetsOrdersTimeOut(t *testing.T) {
+	const order = "a decided-by=db timeout=10000 fail-fast"
+	p := newPlay(t, scenarioDefaults()).do("after 1; submit t1 %s; submit t2 %s; after 3000", order, order)
+	p.do("answer t1 0 lost timeout; answer t2 0 lost timeout; submit t3 %s; after 3000; answer t3 0 lost timeout", order)
+	p.do("after 3500").lacks("ABORT")
+	p.do("after 500; after 500").shows("ABORT t3").do("submit t4 %s", order).shows("OVERLOADED")
+	p.do("answer t1 0 lost cause=RATE_LIMITED; submit t5 %s; after 500", order).shows("BEGIN t5").lacks("ABORT")
+}
+
+// No second transaction can show an outage here, because all of them need the first one's key.
+func TestFailFastDoesNotWaitBehindARollbackThatKeepsFailing(t *testing.T) {
+	const order = "decided-by=db timeout=600000 fail-fast"
+	p := newPlay(t, scenarioDefaults()).do("after 1; submit t1 a X a/k key=first %s; answer t1 0 lost", order)
+	p.do("submit t2 a X a/k %s; after 6000", order).lacks("ABORT")
+	p.do("rollback t1; answer t1 0 lost; after 500").shows("ABORT t2")
+	p.do("submit t3 a key=first %s", order).shows("OVERLOADED")
+	p.do("submit t4 a X a/other %s; after 500", order).shows("BEGIN t4").lacks("ABORT")
+}
+
 func TestFailFastNeverAbortsAfterTheMark(t *testing.T) {
 	p := newPlay(t, scenarioDefaults()).do("submit t1 a decided-by=db timeout=600000 fail-fast; answer t1 0 yes")
-	p.do("submit t2 a decided-by=db timeout=600000 fail-fast; answer t2 0 lost; after 6000").shows("ABORT t2").lacks("ABORT t1")
+	p.do("submit t2 a decided-by=db timeout=600000 fail-fast; answer t2 0 down; after 6000").shows("ABORT t2").lacks("ABORT t1")
 }
 
 func TestFailFastDoesNotWaitForAKeyDuringAnOutage(t *testing.T) {

@@ -11,9 +11,9 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
-// This file postpones the submissions that need an unreachable service (see unreachable.go). If such a submission began,
-// it would hold keys and prepared branches at its other services until its timeout. Rejecting it would be wrong too,
-// because the service may only be restarting. So it waits in the service's line, with no keys and no record:
+// This file postpones the submissions that need an unreachable or suspect service (unreachable.go, suspicion.go). If such a
+// submission began, it would hold keys and prepared branches at its other services until its timeout. Rejecting it would be
+// wrong too, because the service may only be restarting. So it waits in the service's line, with no keys and no record:
 //
 //	                +-- the service is back, and it is the submission's turn --> BEGIN, with the full timeout
 //	Submit --> line +-- the timeout has passed --------------------------------> ABORT(id)
@@ -84,6 +84,7 @@ type postponed struct {
 	id         txnid.ID
 	key        ownedKey
 	deadlineUs int64
+	extended   bool // the deadline has been moved, to await the result of a test
 
 	// request is the pending request, or nil. While there is one, the submission is in a line.
 	request *Submit
@@ -124,13 +125,23 @@ type lineOrder struct{}
 func (lineOrder) Less(a, b *line) bool { return a.dueUs < b.dueUs }
 func (lineOrder) Index(l *line) *int   { return &l.index }
 
-// awaitedService returns an unreachable service for which a submission must wait, or "" if there is none.
-func (s *Shard) awaitedService(d *Demand) string {
-	if d.AwaitsServices {
-		for _, l := range d.Lanes {
-			if l.Action == "" && s.isUnreachable(l.Service) {
-				return l.Service
-			}
+// awaitedService returns a service for which a submission must wait, or "" if there is none. If the submission may test a
+// suspect service instead, awaitedService notes that in w.
+func (s *Shard) awaitedService(id txnid.ID, w *newWork) string {
+	if !w.AwaitsServices {
+		return ""
+	}
+	timedOut := slices.ContainsFunc(s.postponed.byID[id], func(sub *postponed) bool { return sub.deadlineUs <= s.now.MonoUs })
+	for _, l := range w.Lanes {
+		switch p := s.participants.byService[l.Service]; {
+		case l.Action != "":
+		case s.isUnreachable(l.Service):
+			return l.Service
+		case !s.isSuspect(p):
+		case s.admitsTest(p, timedOut):
+			w.tests, w.lastChance, w.waited = p, timedOut, true
+		default:
+			return l.Service
 		}
 	}
 	return ""
@@ -150,8 +161,11 @@ func (s *Shard) postpone(ev *Submit, w waiter, service string) {
 		}
 	}
 	if s.now.MonoUs >= deadlineUs {
-		s.abortPostponed(ev.ID, w, service)
-		return
+		if sub == nil || sub.extended || !s.awaitsTestResult(s.participants.byService[service]) {
+			s.abortPostponed(ev.ID, w, service)
+			return
+		}
+		sub.extended, deadlineUs = true, s.now.MonoUs+min(testResultUs, int64(ev.Demand.TimeoutMs)*1000)
 	}
 	l := s.lineFor(service)
 	if sub == nil {
@@ -310,9 +324,11 @@ func (s *Shard) advancePostponed() {
 
 // endWait ends a submission's wait now. If its service is back, the submission begins before its turn.
 func (s *Shard) endWait(w *postponed) {
-	if w.request != nil && s.st.Expired(w.id) && s.isUnreachable(w.line.service) {
+	if w.request != nil && s.st.Expired(w.id) {
 		// An expired id cannot get an ABORT. And after ID_EXPIRED, the client could wait again with a new id.
-		s.reject(s.takeRequest(w).Token, voterDown(w.line.service))
+		if service := w.line.service; s.isUnreachable(service) || s.isSuspect(s.participants.byService[service]) {
+			s.reject(s.takeRequest(w).Token, voterDown(service))
+		}
 	}
 	w.deadlineUs = s.now.MonoUs
 	s.resubmit(w)
@@ -335,13 +351,19 @@ func (s *Shard) advanceLine(l *line) {
 	for l.queue.Len() > 0 && s.expiresSoon(l.first().id) {
 		s.endWait(l.first())
 	}
-	switch {
+	switch p := s.participants.byService[l.service]; {
 	case l.queue.Len() == 0:
 		heap.Remove(&s.postponed.lines, l.index)
 		delete(s.postponed.byService, l.service)
 		return
 	case s.isUnreachable(l.service):
 		s.probeService(l.service)
+		l.dueUs = s.now.MonoUs + probeUs
+	case s.isSuspect(p):
+		s.probeSuspect(l.service, p)
+		if s.admitsTest(p, false) {
+			s.resubmit(l.first())
+		}
 		l.dueUs = s.now.MonoUs + probeUs
 	default:
 		s.releaseFrom(l)

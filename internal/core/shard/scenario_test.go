@@ -43,6 +43,7 @@ const epochMs = 1_750_000_000_000
 //	                              down (no instance is reachable), done, refused;
 //	                              prepare: to its last prepare, regardless of later calls
 //	       [timeout] [retry-after=MS] [retryable] [code] [definite] [resent] [unusable] [secret] [large] [huge]
+//	       [took=MS] [cause=CAUSE]
 //	retry tN BRANCH               release
 //	after MS                      time passes, then a Tick
 //	wake                          time passes until the Tick that is due
@@ -409,6 +410,9 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) {
 		}
 		d.MaybeScanArgs(t, "retry-after", &ev.RetryAfterUs)
 		ev.RetryAfterUs *= 1000
+		d.MaybeScanArgs(t, "took", &ev.TookUs)
+		ev.TookUs *= 1000
+		d.MaybeScanArgs(t, "cause", (*string)(&ev.Cause))
 		s.step(ev)
 	case "after":
 		ms, _ := strconv.ParseInt(arg(0), 10, 64)

@@ -41,8 +41,14 @@ func (s *system) voterOutage(t *testing.T) {
 	}
 	vote := assent.Operation{Service: "down", Payload: 1}
 
-	first, err := place("first", vote) // its timeout is ten minutes
+	// One failing order could be a bad payload. The timeout of each is ten minutes.
+	var second sync.WaitGroup
+	var secondErr error
+	second.Go(func() { _, secondErr = place("second", vote) })
+	first, err := place("first", vote)
+	second.Wait()
 	wantKind(t, err, "aborted")
+	wantKind(t, secondErr, "aborted")
 	s.want(t, first, 0, 0)
 	for _, key := range []string{"first", ""} { // the former stays in use until the service responds
 		testkit.Await(t, "an order is not a probe", func() bool {

@@ -9,12 +9,13 @@ import (
 	"github.com/assent-tx/assent/internal/test/support/bubble"
 )
 
-// All orders take stock under one key. Most pay by card, and a few by a wallet service that is down. If the key is exclusive,
-// each wallet order holds it until its timeout, which stops the card orders too. If the key commutes, they keep their rate.
+// All orders take stock under one key. Most pay by card, and a few by a wallet service that is down. Interactive transactions
+// begin even so. If the key is exclusive, each wallet order holds it until its timeout, which stops the card orders too. If
+// the key commutes, they keep their rate.
 func TestOutageSparesWorkThatSharesACommutingKey(t *testing.T) {
 	cardRate := func(mode wire.LockMode, outage bool) (rate float64) {
 		order := func(payment string) client {
-			return submits(func(n int) []wire.Operation {
+			return takesSteps(func(n int) []wire.Operation {
 				take := op("stock", "hot")
 				take.Locks[0].Mode = mode
 				return []wire.Operation{take, op(payment, n)}

@@ -146,11 +146,15 @@ type service struct {
 	mu           sync.Mutex
 	down         bool
 	cannotCommit string      // a transaction whose commit fails
+	fault        fault       // if set, it selects calls that fail
 	freeAt       []time.Time // for each worker
 	calls        map[txnid.ID][]rm.Phase
 	// limited counts the calls that were checked against the limit, and throttled those that got a 429.
 	limited, throttled int
 }
+
+// fault returns how long a call takes to fail, and whether it does.
+type fault func(*rm.Call) (time.Duration, bool)
 
 func (w *world) register(name string, s *service) *service {
 	s.freeAt, s.calls = make([]time.Time, s.workers), map[txnid.ID][]rm.Phase{}
@@ -264,9 +268,17 @@ func respond[T any](w *world, c *rm.Call, timeout <-chan T) rm.Result {
 	if s.throttles(c) {
 		return rm.Result{Reason: "status 429", Responded: true, Cause: failure.RateLimited, RetryAfter: s.retryAfter}
 	}
-	took, up := s.accept(c)
-	if !up {
-		return rm.Result{Reason: "status 503", Responded: true}
+	var took time.Duration
+	var fails, up bool
+	s.change(func() {
+		if s.fault != nil {
+			took, fails = s.fault(c)
+		}
+	})
+	if !fails {
+		if took, up = s.accept(c); !up {
+			return rm.Result{Reason: "status 503", Responded: true}
+		}
 	}
 	select {
 	case <-time.After(took):
@@ -274,6 +286,9 @@ func respond[T any](w *world, c *rm.Call, timeout <-chan T) rm.Result {
 		return rm.Result{Reason: "timeout", TimedOut: true}
 	case <-w.stop:
 		return rm.Result{Reason: "closed"}
+	}
+	if fails {
+		return rm.Result{Reason: "status 502", Responded: true}
 	}
 	if len(c.Operations) > 0 && string(c.Operations[0]) == invalidPayload {
 		return rm.Result{Kind: rm.Refused, Reason: "status 422", Responded: true}
