@@ -302,6 +302,14 @@ func (c *clients) submit(h *home, k *work, b *body) *request {
 		for i := range begin.Branches {
 			ev.Demand.Lanes = append(ev.Demand.Lanes, shard.Lane{Service: begin.Branches[i].Service})
 		}
+		// Few submissions are postponed, so CancelPct alone would rarely cancel one.
+		if q.token%3 == 0 && !c.w.calm {
+			c.w.At(int64(begin.TimeoutMs)*1000/2, func() {
+				if c.waiting[q.token] == q && !h.sh.IsProposed(q.id) && h.sh.State().Get(q.id) == nil {
+					c.giveUp(q)
+				}
+			})
+		}
 	}
 	h.step(ev)
 	return q
