@@ -27,20 +27,32 @@ func listIn(c *participant.Call) (list []wire.ListedMessage) {
 // publishList publishes a list in order. It reports only the first operation's error. The coordinator sends a later
 // operation that fails in a call of its own, and so learns that operation's error.
 func (p *Publisher[D]) publishList(ctx context.Context, c *participant.Call, list []wire.ListedMessage) (json.RawMessage, error) {
-	callOf := func(m wire.ListedMessage) *participant.Call {
+	ops := make([]*Operation[D], 0, len(list))
+	for i, m := range list {
 		one := *c
 		one.Branch, one.Operations = m.Branch, []json.RawMessage{json.RawMessage(m.Payload)}
-		return &one
+		op, err := Decode[D](&one)
+		if err != nil && i == 0 {
+			return nil, p.failed(c, err)
+		} else if err != nil {
+			break
+		}
+		ops = append(ops, op)
+	}
+	if broker, ok := p.broker.(interface {
+		Pipeline(context.Context, []*Operation[D])
+	}); ok {
+		broker.Pipeline(ctx, ops)
 	}
 	began := time.Now()
-	if err := p.publish(ctx, callOf(list[0])); err != nil {
+	if err := p.publish(ctx, ops[0]); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithDeadline(ctx, began.Add(wire.ListWait))
 	defer cancel()
 	var result wire.ListResult
-	for _, m := range list[1:] {
-		if time.Since(began) > listStartWindow || p.publish(ctx, callOf(m)) != nil {
+	for _, op := range ops[1:] {
+		if time.Since(began) > listStartWindow || p.publish(ctx, op) != nil {
 			break
 		}
 		result.AlsoStored++

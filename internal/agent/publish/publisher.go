@@ -29,6 +29,9 @@ const Action = "publish"
 //
 // A Broker that keeps records of what it has published also has the method Identity() string, which
 // identifies those records. One that honors participant.Call.After also has the method TakesRuns().
+//
+// A Broker may have the method Pipeline(context.Context, []*Operation[D]), which gets the operations of a list before Publish
+// does. It stores as many as it can in order, and remembers those, so that Publish does not store them again.
 type Broker[D Destination] interface {
 	agent.RestartChecker
 
@@ -137,21 +140,26 @@ func (p *Publisher[D]) Do(ctx context.Context, c *participant.Call) (json.RawMes
 	if list := listIn(c); list != nil {
 		return p.publishList(ctx, c, list)
 	}
-	return nil, p.publish(ctx, c)
+	op, err := Decode[D](c)
+	if err != nil {
+		return nil, p.failed(c, err)
+	}
+	return nil, p.publish(ctx, op)
 }
 
-func (p *Publisher[D]) publish(ctx context.Context, c *participant.Call) error {
-	op, err := Decode[D](c)
-	if err == nil {
-		err = p.broker.Publish(ctx, op)
+// failed logs the error of a do, and returns the error for its response.
+func (p *Publisher[D]) failed(c *participant.Call, err error) error {
+	if c.After == "" { // the many followers of a failing message would hide its error
+		p.warning.Do(func() {
+			p.log.Warn("publishing failed; the coordinator will retry", "transaction", c.Transaction, "branch", c.Branch, "error", err)
+		})
 	}
-	if err != nil {
-		if c.After == "" { // the many followers of a failing message would hide its error
-			p.warning.Do(func() {
-				p.log.Warn("publishing failed; the coordinator will retry", "transaction", c.Transaction, "branch", c.Branch, "error", err)
-			})
-		}
-		return p.classify(participant.PhaseDo, err)
+	return p.classify(participant.PhaseDo, err)
+}
+
+func (p *Publisher[D]) publish(ctx context.Context, op *Operation[D]) error {
+	if err := p.broker.Publish(ctx, op); err != nil {
+		return p.failed(op.Call, err)
 	}
 	p.messages.Add(float64(len(op.Messages)))
 	for i := range op.Messages {

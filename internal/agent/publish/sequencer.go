@@ -48,6 +48,16 @@ func (s *Sequencer[D]) Publish(op *Operation[D], store func(*Message[D]) error) 
 	return nil
 }
 
+// MarkStored makes the next Publish of an operation succeed without storing anything.
+func (s *Sequencer[D]) MarkStored(op *Operation[D]) {
+	s.stored.Add(op.Messages[0].ID, len(op.Messages))
+}
+
+// HasProgress reports whether the next Publish of an operation would skip a message.
+func (s *Sequencer[D]) HasProgress(op *Operation[D]) bool {
+	return s.stored.Contains(op.Messages[0].ID)
+}
+
 // storedNote says that the first n messages are stored.
 func storedNote(n int) string {
 	switch n {

@@ -166,11 +166,15 @@ func (b *broker) publish(ctx context.Context, m *message) error {
 
 var errRejected = errors.New("rejected the message: it is full or unavailable")
 
+func (ch *channel) send(ctx context.Context, to destination, p amqp.Publishing) (*amqp.DeferredConfirmation, error) {
+	const mandatory, immediate = true, false // always mandatory, so that discarded messages can be counted
+	return ch.PublishWithDeferredConfirmWithContext(ctx, to.Exchange, to.RoutingKey, mandatory, immediate, p)
+}
+
 // store publishes one message and waits for its confirm, even after ctx is done. A late confirm shows that the queue works,
 // and the broker would not close the channel any sooner.
 func (b *broker) store(ctx context.Context, ch *channel, to destination, p amqp.Publishing) error {
-	const mandatory, immediate = true, false // always mandatory, so that discarded messages can be counted
-	confirm, err := ch.PublishWithDeferredConfirmWithContext(ctx, to.Exchange, to.RoutingKey, mandatory, immediate, p)
+	confirm, err := ch.send(ctx, to, p)
 	if err != nil {
 		return ch.cause(err)
 	}

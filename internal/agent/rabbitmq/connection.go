@@ -215,8 +215,8 @@ func (c *connection) take() (*channel, error) {
 		_ = ch.Close()
 		return nil, err
 	}
-	// A channel has one message in flight at a time, so the library never finds these buffers full.
-	return &channel{ch, ch.NotifyReturn(make(chan amqp.Return, 1)), ch.NotifyClose(make(chan *amqp.Error, 1))}, nil
+	// A channel has at most maxPipelined messages in flight, so the library never finds these buffers full.
+	return &channel{ch, ch.NotifyReturn(make(chan amqp.Return, maxPipelined)), ch.NotifyClose(make(chan *amqp.Error, 1))}, nil
 }
 
 func (c *connection) put(ch *channel) {

@@ -135,7 +135,7 @@ func (f *failingRoutes) routeOf(m *message) uint64 {
 
 // admit returns an error if the message must not be published now. Otherwise the caller must end the attempt.
 func (f *failingRoutes) admit(m *message) (*attempt, error) {
-	a, now := &attempt{f: f, route: f.routeOf(m), id: maphash.String(f.seed, m.ID), to: resourceOf(m.To)}, time.Now()
+	a, now := f.newAttempt(m), time.Now()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	r, rank := f.routes[a.route], 0
@@ -165,6 +165,21 @@ func (f *failingRoutes) admit(m *message) (*attempt, error) {
 		*a.longWaits++
 	}
 	return a, nil
+}
+
+// admitHealthy is like admit, but returns nil if the message's route or exchange has failed.
+func (f *failingRoutes) admitHealthy(m *message) *attempt {
+	a := f.newAttempt(m)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if e := f.stalled[a.to]; f.routes[a.route] != nil || e != nil && time.Now().Before(e.until) {
+		return nil
+	}
+	return a
+}
+
+func (f *failingRoutes) newAttempt(m *message) *attempt {
+	return &attempt{f: f, route: f.routeOf(m), id: maphash.String(f.seed, m.ID), to: resourceOf(m.To)}
 }
 
 // startProbe makes the message with that rank the probe, and reports whether it could.

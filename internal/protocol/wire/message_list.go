@@ -6,8 +6,8 @@ import (
 )
 
 // An action with OrderByList takes consecutive messages of one transaction in one do. The call is that of the first message,
-// and its body is an array of ListedMessage, which begins with that message. The receiver stores them in order, and stops at
-// the first failure. The call succeeds if the first message is stored, and its result is a ListResult.
+// and its body is an array of ListedMessage, which begins with that message. The receiver stores them in order, and reports those
+// before the first failure. The call succeeds if the first message is stored, and its result is a ListResult.
 
 // OrderByList is the Action.OrderBy of an agent that takes such lists. It derives no order keys.
 const OrderByList = "list"

@@ -17,6 +17,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/publish"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/test/support/metrictest"
 	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
@@ -90,6 +91,7 @@ type Operation struct {
 	Transaction string
 	Messages    []string // each a JSON object
 
+	position uint32 // in its transaction
 	attempts atomic.Int64
 }
 
@@ -104,7 +106,9 @@ func NewOperation(messages ...string) *Operation {
 }
 
 // ID returns the Assent-Message-Id of a message.
-func (op *Operation) ID(index int) string { return fmt.Sprintf("%s/1/%d", op.Transaction, index) }
+func (op *Operation) ID(index int) string {
+	return fmt.Sprintf("%s/%d/%d", op.Transaction, 1+op.position, index)
+}
 
 func (op *Operation) payload() json.RawMessage {
 	return json.RawMessage(`{"messages":[` + strings.Join(op.Messages, ",") + `]}`)
@@ -112,7 +116,7 @@ func (op *Operation) payload() json.RawMessage {
 
 func (op *Operation) call(phase participant.Phase) *participant.Call {
 	return &participant.Call{
-		Phase: phase, Transaction: op.Transaction, Branch: 1, Token: Token,
+		Phase: phase, Transaction: op.Transaction, Branch: 1 + op.position, Token: Token,
 		Action: publish.Action, AfterCommit: true, Operations: []json.RawMessage{op.payload()},
 	}
 }
@@ -122,6 +126,29 @@ func (a *Agent) Check(ctx context.Context, op *Operation) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	return a.Validate(ctx, op.call(participant.PhaseValidate))
+}
+
+// AttemptList makes the operations a list of the first one's transaction, and makes one call of do. It returns how many are stored.
+func (a *Agent) AttemptList(ctx context.Context, ops ...*Operation) (stored int, err error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	var list []wire.ListedMessage
+	for i, op := range ops {
+		op.Transaction, op.position = ops[0].Transaction, uint32(i)
+		op.attempts.Add(1)
+		list = append(list, wire.ListedMessage{Branch: 1 + op.position, Payload: []byte(op.payload())})
+	}
+	c := ops[0].call(participant.PhaseDo)
+	if c.Operations[0], err = json.Marshal(list); err != nil {
+		return 0, err
+	}
+	body, err := a.Do(ctx, c)
+	if err != nil {
+		return 0, err
+	}
+	var result wire.ListResult
+	err = json.Unmarshal(body, &result)
+	return 1 + int(result.AlsoStored), err
 }
 
 // Attempt makes one call of do.
