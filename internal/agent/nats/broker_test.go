@@ -226,6 +226,7 @@ func TestUnpublishableMessagesAreRefused(t *testing.T) {
 	s := newStream(t, shared, jetstream.StreamConfig{})
 	small := newStream(t, shared, jetstream.StreamConfig{MaxMsgSize: 1000})
 	silent := newStream(t, shared, jetstream.StreamConfig{NoAck: true})
+	inMemory := newStream(t, shared, jetstream.StreamConfig{Storage: jetstream.MemoryStorage})
 	sealed := newStream(t, shared, jetstream.StreamConfig{})
 	sealed.config.Sealed = true
 	sealed.apply(t)
@@ -243,6 +244,7 @@ func TestUnpublishableMessagesAreRefused(t *testing.T) {
 		{to(s.config.Name), "no_destination", "no stream covers"},
 		{silent.Operation(1), "no_destination", "no_ack"},
 		{sealed.Operation(1), "no_destination", "sealed"},
+		{inMemory.Operation(1), "no_destination", "file storage"},
 		{small.message(`"value":"` + strings.Repeat("x", 900) + `"`), "too_large", "accepts at most 1000"},
 		{s.message(`"value":"` + strings.Repeat("x", maxPayload-50) + `"`), "too_large", "max_payload is 100000"},
 		{to(""), "invalid_payload", "subject is missing"},

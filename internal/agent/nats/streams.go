@@ -77,6 +77,12 @@ func accepts(config *jetstream.StreamConfig, size int) error {
 		return publish.Refuse(publish.NoDestination, "stream %q does not acknowledge messages: turn off its no_ack", config.Name)
 	case config.AllowMsgCounter:
 		return publish.Refuse(publish.NoDestination, "stream %q stores only counters", config.Name)
+	case config.Storage == jetstream.MemoryStorage && config.Replicas <= 1:
+		return publish.Refuse(publish.NoDestination, "stream %q is only in one server's memory, so a restart would lose the message: "+
+			"recreate it with file storage", config.Name)
+	case config.PersistMode == jetstream.AsyncPersistMode:
+		return publish.Refuse(publish.NoDestination, "stream %q acknowledges a message before it writes it, so a crash would lose it: "+
+			"recreate it with the default persist_mode", config.Name)
 	case int64(size) > limit:
 		return publish.Refuse(publish.TooLarge, "the message has %d bytes with its headers; stream %q accepts at most %d",
 			size, config.Name, limit)
@@ -146,8 +152,8 @@ func (s *streams) remember(subject string, config *jetstream.StreamConfig) {
 		return
 	}
 	s.log.Info("found a stream", "stream", config.Name, "duplicate_window", config.Duplicates, "replicas", config.Replicas)
-	if config.Storage == jetstream.MemoryStorage || config.PersistMode == jetstream.AsyncPersistMode {
-		s.log.Warn("the stream acknowledges messages that are only in memory, so a crash can lose them", "stream", config.Name)
+	if config.Storage == jetstream.MemoryStorage && config.Replicas > 1 {
+		s.log.Warn("the stream is only in memory, so it loses its messages if all its servers restart together", "stream", config.Name)
 	}
 }
 
