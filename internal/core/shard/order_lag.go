@@ -13,6 +13,8 @@ import (
 const (
 	ticketMarkUs   = 2_000_000 // the least time between two marks
 	maxTicketMarks = 1024      // beyond this, every other mark is dropped
+
+	orderBlockedUs = 15_000_000 // a key whose head has not changed for this long while others wait is blocked
 )
 
 // ticketMark says that every ticket up to its own had been issued at its time.
@@ -28,6 +30,8 @@ type OrderLag struct {
 	Behind  int      // how many wait
 	SinceMs uint64   // the first of them has waited at least since then
 	MovedMs uint64   // when the head last changed; 0 if it has not since this leader saw others wait
+	// BlockedKeys counts the service's blocked keys in this shard. A message with several keys spreads a block to all of them.
+	BlockedKeys int
 }
 
 // markTickets is called after every event.
@@ -64,5 +68,21 @@ func (s *Shard) orderLag(service string) OrderLag {
 	if q := s.ordering.busy[key]; q != nil {
 		lag.MovedMs = s.wallMs(q.movedUs)
 	}
+	lag.BlockedKeys = s.blockedKeys(service)
 	return lag
+}
+
+func (s *Shard) blockedKeys(service string) (n int) {
+	cutoffUs, oldTicket := s.now.MonoUs-orderBlockedUs, uint64(0)
+	for _, m := range s.ordering.marks {
+		if m.atUs <= cutoffUs {
+			oldTicket = m.ticket
+		}
+	}
+	for key := range s.st.Backlogs(service) { // order does not matter: they are counted
+		if q := s.ordering.busy[key]; s.st.OrderQueue(key)[1].Ticket <= oldTicket && (q == nil || q.movedUs <= cutoffUs) {
+			n++
+		}
+	}
+	return n
 }

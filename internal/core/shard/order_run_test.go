@@ -165,7 +165,7 @@ func TestHealthNamesTheKeyThatIsFurthestBehind(t *testing.T) {
 	r.pass(10 * secondUs)
 	r.commit(9, "new", "1")
 	r.pass(10 * secondUs)
-	if got, want := r.sh.Health("m").OrderLag, (OrderLag{Key: "m/old", Head: old[0], Behind: 3, SinceMs: sinceMs}); got != want {
+	if got, want := r.sh.Health("m").OrderLag, (OrderLag{Key: "m/old", Head: old[0], Behind: 3, SinceMs: sinceMs, BlockedKeys: 1}); got != want {
 		t.Errorf("blocked: got %+v, want %+v", got, want)
 	}
 	r.respondAll(Executed)
@@ -233,5 +233,22 @@ func TestRunEndsBeforeATransactionThatWasUndecidedInTheBackup(t *testing.T) {
 		if n := r.respondAll(Executed); n != 1 || r.inFlight[0].ID != id || !r.inFlight[0].AfterID.IsZero() {
 			t.Fatalf("got the calls %+v, want only that of %s, without a predecessor", r.inFlight, id)
 		}
+	}
+}
+
+func TestHealthCountsTheKeysThatABlockHasReached(t *testing.T) {
+	r := newRunTester(t, 0)
+	for _, keys := range []string{"a\nb", "b\nc", "c\nd", "a", "d", "moving", "moving", "moving"} {
+		r.commit(1, keys, "1")
+	}
+	r.pass(ticketMarkUs)
+	if n := r.sh.Health("m").OrderLag.BlockedKeys; n != 0 {
+		t.Errorf("%d keys are blocked at once", n)
+	}
+	r.pass(orderBlockedUs)
+	r.inFlight = r.inFlight[1:]
+	r.end(CallDone{Response: Executed})
+	if n := r.sh.Health("m").OrderLag.BlockedKeys; n != 4 {
+		t.Errorf("%d keys are blocked, want a to d", n)
 	}
 }

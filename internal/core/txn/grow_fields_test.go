@@ -44,7 +44,7 @@ func TestGrowthDecidesOnEveryField(t *testing.T) {
 		// The split builds the values of these types.
 		reflect.TypeFor[Foreign]():     strings.Fields(`Shard Request Granted Needs Keys Services`),
 		reflect.TypeFor[Claim]():       strings.Fields(`ID AgeMs Request OneShot Granted Token YieldRequested Releasing chargedBytes`),
-		reflect.TypeFor[QueuePlace]():  strings.Fields(`ID Ticket Keys`),
+		reflect.TypeFor[QueuePlace]():  strings.Fields(`ID Ticket Keys left`),
 		reflect.TypeFor[orderQueues](): strings.Fields(`lastTicket places byKey backlogs`),
 	} {
 		fields := reflect.VisibleFields(typ)

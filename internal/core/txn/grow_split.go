@@ -183,7 +183,7 @@ func (s *State) moveEnded(p parts) {
 
 func (s *State) moveQueues(p parts) {
 	for id, v := range s.order.places { // order does not matter: a snapshot sorts the places
-		for _, key := range v.Keys {
+		for _, key := range s.order.keysOf(v) {
 			places := p[OrderShard(key, uint32(len(p)))].order.places
 			if places[id] == nil {
 				places[id] = &QueuePlace{ID: id, Ticket: v.Ticket}

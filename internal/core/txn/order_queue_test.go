@@ -3,6 +3,7 @@ package txn
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"reflect"
 	"slices"
 	"testing"
@@ -118,5 +119,30 @@ func TestWrappersAcceptEveryEncoding(t *testing.T) {
 		if r.err != nil {
 			t.Errorf("kind %d, %s: %v", k, kindNames[k], r.err)
 		}
+	}
+}
+
+func TestLeavingManyQueuesTakesLinearWork(t *testing.T) {
+	const n = 400
+	id, keys := testID(1).WithHome(1, 2), make([]string, n)
+	for i := range keys {
+		keys[i] = fmt.Sprintf("bus/%04d", i)
+	}
+	s := withEntry(t, New(0, 2), AppendLevel(nil, LevelRuns), AppendReserve(nil, &QueuePlace{ID: id, Keys: keys}))
+	v, rewritten := s.QueuePlace(id), 0
+	for i, key := range keys {
+		before := len(v.Keys)
+		if withEntry(t, s, AppendDequeue(nil, id, []string{key})); len(v.Keys) != before {
+			rewritten += before
+		}
+		if i == n/4 {
+			restored, err := Restore(0, 2, snapshotOf(s))
+			if err != nil || !slices.Equal(restored.QueuePlace(id).Keys, keys[i+1:]) {
+				t.Fatalf("the snapshot has queues that the transaction has left, or the error %v", err)
+			}
+		}
+	}
+	if rewritten > 2*n || s.QueuePlace(id) != nil || len(s.OrderKeys()) > 0 { // n + n/2 + n/4 + ...
+		t.Errorf("%d keys were rewritten, and %d queues remain", rewritten, len(s.OrderKeys()))
 	}
 }

@@ -36,7 +36,7 @@ func (d *Driver) addHealth(u *wire.ShardServiceStatus, sh *shard.Shard, at uint3
 	if lag := &h.OrderLag; lag.Key != "" {
 		u.Health.OrderLag = wire.OrderLag{
 			Key: strings.TrimPrefix(lag.Key, service+"/"), Head: lag.Head.String(), Behind: lag.Behind,
-			Since: unixMs(lag.SinceMs), Moved: unixMs(lag.MovedMs),
+			Since: unixMs(lag.SinceMs), Moved: unixMs(lag.MovedMs), BlockedKeys: lag.BlockedKeys,
 		}
 	}
 	nowUs := d.now().MonoUs

@@ -287,8 +287,8 @@ var cases = []struct {
 	{"an order key is blocked", "warning order_key_lagging a", "is blocked by transaction t1", func(w *world) {
 		w.a.Health.OrderLag = wire.OrderLag{Key: "t/k", Head: "t1", Behind: 1, Since: ago(orderLagAge)}
 	}},
-	{"a blocked key threatens the others", "warning order_key_lagging a", "rejected for every key", func(w *world) {
-		w.a.Health.OrderLag = wire.OrderLag{Key: "t/k", Head: "t1", Behind: 1, Since: ago(orderLagAge)}
+	{"a blocked key has blocked others", "warning order_key_lagging a", "198 other order keys", func(w *world) {
+		w.a.Health.OrderLag = wire.OrderLag{Key: "t/k", Head: "t1", Behind: 1, Since: ago(orderLagAge), BlockedKeys: 199}
 	}},
 	{"an order key of a silent service", "critical service_silent a", "", func(w *world) {
 		w.silent(time.Hour)

@@ -31,7 +31,15 @@ func (s *Snapshot) orderKeyLagging(v *wire.Service) []Finding {
 	if s.At.Sub(lag.Moved) >= orderBlockedAge {
 		f.Cause = fmt.Sprintf("The order key %q of %s is blocked by transaction %s", lag.Key, v.Name, lag.Head)
 		f.Outlook = "The key continues once that transaction's message is delivered or dropped, or the transaction aborts. " +
-			"If the key's backlog fills the outbox first, new messages are rejected for every key."
+			"If the outbox runs short of room first, new messages with this key are rejected."
+		if others := lag.BlockedKeys - 1; others > 0 {
+			f.Affected = append(f.Affected, Affected{
+				What: count(others, "other order key"),
+				Text: plural(others, "is", "are") + " blocked too. An operation with several keys spreads a block to all of them, " +
+					"so give each key an operation of its own.",
+				Filter: f.Affected[0].Filter,
+			})
+		}
 		f.Remedies = blockedKeyRemedies(v)
 		return []Finding{f}
 	}

@@ -61,11 +61,15 @@ type OrderLag struct {
 	Behind int       `json:"Behind,omitzero"` // how many transactions wait
 	Since  time.Time `json:"Since,omitzero"`  // the first of them has waited at least since then
 	Moved  time.Time `json:"Moved,omitzero"`  // when the head last changed; zero if it has not since then
+	// BlockedKeys counts all the service's keys at which transactions wait behind a head that does not change.
+	BlockedKeys int `json:"BlockedKeys,omitzero"`
 }
 
 // add merges the view of another shard.
 func (l *OrderLag) add(other *OrderLag) {
+	blocked := l.BlockedKeys + other.BlockedKeys
 	if other.Key != "" && (l.Key == "" || other.Since.Before(l.Since)) {
 		*l = *other
 	}
+	l.BlockedKeys = blocked
 }
