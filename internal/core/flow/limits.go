@@ -139,6 +139,11 @@ var (
 		Message: "%d bytes of payloads and results are kept for unfinished actions of service %q; the limit is %d",
 		Hint:    responds + ", and resolve its hazards; transactions without its actions are not affected",
 	})
+	Hazards = define(Limit{
+		What: "unresolved hazards of one service in a shard", Default: "10,000", Cause: CauseBacklog, RetryAfterMs: 1000,
+		Message: "service %q has caused %d hazards that are unresolved",
+		Hint:    "repair the service, and resolve the transactions of assent txn list --state hazard; " + othersContinue,
+	})
 	PendingBytes = define(Limit{
 		What: "records that wait for a shard's log", Flag: "--memory-limit", Default: "up to 64 MiB", Cause: CauseNode, RetryAfterMs: 500,
 		Message: "%d bytes are waiting to be written to the log", Hint: "slow down; the disk cannot keep up",

@@ -189,7 +189,7 @@ func (t *Txn) count(i int, by branchCount) {
 	add(&all.dependentInOutbox, inOutbox && len(b.After) > 0)
 	add(&all.settled, b.Settled != nil)
 	add(&all.hazards, b.Hazard())
-	add(&all.needOperator, b.Settled != nil && !b.messageEnded() || b.Status.Hazard())
+	add(&all.needOperator, b.needsOperator())
 	all.actionBytes += int32(by) * int32(b.actionMemory())
 	all.dataBytes += int(by) * b.dataBytes()
 
