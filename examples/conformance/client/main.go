@@ -52,6 +52,7 @@ type request struct {
 		Named   bool
 	}
 	Join           *string
+	Call           string
 	IdempotencyKey *string `json:"idempotency_key"`
 }
 
@@ -104,7 +105,7 @@ func serve(ctx context.Context, databaseURL string, in io.Reader, out io.Writer,
 	db.SetMaxIdleConns(10)
 	requests, responses := json.NewDecoder(in), json.NewEncoder(out)
 	features := []string{
-		"submit", "run", "get", "labels", "order", "big_integers", "own", "join", "join_steps", "bounded_pool",
+		"submit", "run", "get", "labels", "order", "big_integers", "own", "join", "join_steps", "calls", "bounded_pool",
 		"idempotency_keys", "bounded_retries", "cancel", "stop_on_abort", "codes", "positions", "named_branches", "results",
 	}
 	if err := responses.Encode(map[string][]string{"features": features}); err != nil {
@@ -211,6 +212,7 @@ func (c *call) perform(ctx context.Context, client *assent.Client) (err error) {
 		header := http.Header{}
 		if *c.Join != "" {
 			header.Set("Assent-Transaction", *c.Join)
+			header.Set("Assent-Call", c.Call)
 		}
 		err = client.Join(ctx, header, c.ownDatabase(), func(ctx context.Context, local *sql.Tx) error {
 			return c.steps(ctx, assent.JoinedTx(ctx), local)

@@ -7,6 +7,8 @@ import (
 
 var joinsWithSteps = []string{"join", "own", "join_steps"}
 
+var joinsWithCalls = []string{"join", "own", "calls"}
+
 // joinCases are about the steps of joined work, and about joins that must abort the caller's transaction.
 var joinCases = []clientCase{
 	{name: "join: operations and messages commit with the caller's transaction", doc: ownDoc, needs: joinsWithSteps, run: func(s *scene) {
@@ -38,6 +40,29 @@ var joinCases = []clientCase{
 			x.forward()
 			return x.reject(http.StatusInternalServerError, "INTERNAL")
 		})
+	}},
+	{name: "join: a write claims the tokens of its call", doc: ownDoc, needs: joinsWithCalls, run: func(s *scene) {
+		id := s.begin()
+		r := joining(id, s.own("add"))
+		r.Call = "first, second"
+		s.ask(r, returned)
+		var keys []string
+		for _, x := range s.requests(locksRequest) {
+			keys = append(keys, member(x.body, "step_key"))
+		}
+		equal(s, "the keys of the claims", strings.Join(keys, " "), "call/first call/second")
+		equal(s, "whether the caller's transaction commits", s.commit(id), true)
+	}},
+	{name: "join: a failed claim aborts the transaction", doc: ownDoc, needs: joinsWithCalls, run: func(s *scene) {
+		s.inject(func(x *exchange) *reply {
+			if x.kind == locksRequest {
+				return x.reject(http.StatusBadRequest, "TOO_MANY_STEPS")
+			}
+			return x.forward()
+		})
+		r := joining(s.begin(), s.own("add"))
+		r.Call = "first"
+		s.failsToJoin(r)
 	}},
 	{name: "join: a second join aborts the transaction", doc: ownDoc, needs: joinsWithSteps, run: joinTwice},
 	{name: "join: a second join aborts another identity's transaction", doc: ownDoc, needs: joinsWithSteps, run: func(s *scene) {

@@ -57,6 +57,7 @@ type request struct {
 	Labels        map[string]string `json:"labels,omitempty"`
 	Own           *ownBranch        `json:"own,omitempty"`
 	Join          *string           `json:"join,omitempty"`
+	Call          string            `json:"call,omitempty"`
 
 	IdempotencyKey *string `json:"idempotency_key,omitempty"`
 }

@@ -20,7 +20,7 @@ import (
 
 // features are those that a program can declare.
 var features = []string{
-	"submit", "run", "get", "labels", "order", "big_integers", "own", "join", "join_steps", "bounded_pool", "codes", "positions",
+	"submit", "run", "get", "labels", "order", "big_integers", "own", "join", "join_steps", "calls", "bounded_pool", "codes", "positions",
 	keysFeature, overloadFeature, cancelFeature, stopFeature, namedFeature, resultsFeature,
 }
 

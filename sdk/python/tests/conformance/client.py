@@ -54,7 +54,9 @@ class Request:
             return client.run(function, locks=locks(own), lock_at_begin=own.get("named", False), **options)
         self.response["outcome"] = "ok"
         if "join" in fields:
-            headers = {"assent-transaction": fields["join"]} if fields["join"] else {}
+            headers = (
+                {"assent-transaction": fields["join"], "assent-call": fields.get("call", "")} if fields["join"] else {}
+            )
             return client.join_tx(headers, function, locks=locks(fields["own"]), deadline=options["deadline"])
         return (
             client.get(fields["get"], **options) if "get" in fields else client.rollback(fields["rollback"], **options)
@@ -183,6 +185,7 @@ features = [
     "own",
     "join",
     "join_steps",
+    "calls",
     "bounded_pool",
     "idempotency_keys",
     "bounded_retries",

@@ -53,9 +53,8 @@ async function call(assent, request, progress, signal) {
     return { outcome, id: t.id, ...(read && resultsOf(t, operations)) };
   }
   if (request.join !== undefined) {
-    await assent.join(request.join ? { "assent-transaction": request.join } : {}, { locks, signal }, (_db, tx) =>
-      take(tx, request.run),
-    );
+    const headers = request.join ? { "assent-transaction": request.join, "assent-call": request.call } : {};
+    await assent.join(headers, { locks, signal }, (_db, tx) => take(tx, request.run));
     return { outcome: "ok" };
   }
   return assent.run(
@@ -87,6 +86,7 @@ console.log(
       "own",
       "join",
       "join_steps",
+      "calls",
       "bounded_pool",
       "idempotency_keys",
       "bounded_retries",

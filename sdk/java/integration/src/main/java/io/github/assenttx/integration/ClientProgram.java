@@ -41,7 +41,7 @@ record ClientProgram(Database database, Effects effects) {
 
   void serve() throws IOException {
     OUT.println("{\"features\":[\"submit\",\"run\",\"get\",\"labels\",\"order\",\"big_integers\",\"own\",\"join\","
-        + "\"join_steps\",\"bounded_pool\",\"idempotency_keys\",\"bounded_retries\",\"cancel\",\"stop_on_abort\","
+        + "\"join_steps\",\"calls\",\"bounded_pool\",\"idempotency_keys\",\"bounded_retries\",\"cancel\",\"stop_on_abort\","
         + "\"codes\",\"positions\",\"named_branches\",\"results\"]}");
     Map<Integer, Thread> running = new ConcurrentHashMap<>();
     BufferedReader in = new BufferedReader(new InputStreamReader(System.in, UTF_8));
@@ -99,7 +99,8 @@ record ClientProgram(Database database, Effects effects) {
     } else if (request.has("rollback")) {
       response.put("outcome", "ok").put("state", assent.rollback(request.get("rollback").asText()).state());
     } else if (request.has("join")) {
-      assent.join(Map.of(Tx.HEADER, request.get("join").asText())::get, options(request), tx -> steps(tx, request));
+      Map<String, String> headers = Map.of(Tx.HEADER, request.get("join").asText(), Tx.CALL_HEADER, request.path("call").asText(""));
+      assent.join(headers::get, options(request), tx -> steps(tx, request));
       response.put("outcome", "ok");
     } else {
       response.set("results", assent.call(options(request), tx -> {
