@@ -68,7 +68,7 @@ final class BoundConnection {
     if (!canWrap()) {
       return false;
     }
-    ConnectionHandle handle = Objects.requireNonNull(original.getConnectionHandle());
+    ConnectionHandle handle = Objects.requireNonNull(holder.getConnectionHandle());
     ConnectionHolder wrapped = plainJdbc ? new ConnectionHolder(wrapper.apply(handle.getConnection()), true)
         : new ConnectionHolder(() -> wrapper.apply(handle.getConnection()));
     if (original.hasTimeout()) {

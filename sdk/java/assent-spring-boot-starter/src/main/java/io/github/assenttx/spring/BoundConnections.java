@@ -31,7 +31,7 @@ final class BoundConnections {
   }
 
   void beforeBegin(TransactionExecution transaction) {
-    if (source instanceof SmartDataSource || TransactionSynchronizationManager.hasResource(source)) {
+    if (isShared(source)) {
       shared.add(transaction);
     } else if (releasesEarly) {
       defaults.read();
@@ -43,8 +43,16 @@ final class BoundConnections {
     if (!(TransactionSynchronizationManager.getResource(source) instanceof ConnectionHolder holder)) {
       return null;
     }
-    JdbcTransactionObjectSupport owner = !shared.remove(transaction) && transaction instanceof DefaultTransactionStatus status
-        && status.getTransaction() instanceof JdbcTransactionObjectSupport support ? support : null;
-    return new BoundConnection(source, owner, plainJdbc, holder, defaults.ifKnown());
+    return new BoundConnection(source, shared.remove(transaction) ? null : ownerOf(transaction), plainJdbc, holder, defaults.ifKnown());
+  }
+
+  /** Returns whether a transaction that begins now would use a connection that others may have. */
+  static boolean isShared(DataSource source) {
+    return source instanceof SmartDataSource || TransactionSynchronizationManager.hasResource(source);
+  }
+
+  static @Nullable JdbcTransactionObjectSupport ownerOf(TransactionExecution transaction) {
+    return transaction instanceof DefaultTransactionStatus status && status.getTransaction() instanceof JdbcTransactionObjectSupport support
+        ? support : null;
   }
 }

@@ -87,6 +87,7 @@ final class PendingCommit implements TransactionSynchronization {
    * @param followsJdbc whether to follow the savepoints that the application sets on a MySQL connection itself
    */
   void begin(boolean followsJdbc) {
+    routing.watch(connection);
     if (!detector.mayBeNeeded()) {
       detectorBegun = true;
       return;
@@ -197,6 +198,7 @@ final class PendingCommit implements TransactionSynchronization {
   @Override
   public void afterCommit() {
     detectorBegun = true; // a hook's statement is outside the transaction
+    routing.end();
     finish(true, LocalCommit::committed);
   }
 
@@ -204,6 +206,7 @@ final class PendingCommit implements TransactionSynchronization {
   @Override
   public void afterCompletion(int status) {
     detectorBegun = true; // an open-in-view session keeps its listener
+    routing.end();
     if (status != STATUS_COMMITTED) {
       finish(false, marked ? LocalCommit::confirmRollback : LocalCommit::rollBack);
     }

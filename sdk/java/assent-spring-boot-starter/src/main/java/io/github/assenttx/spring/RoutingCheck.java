@@ -18,11 +18,39 @@ final class RoutingCheck {
   private boolean checked;
   private boolean connectedFirst;
   private @Nullable Object chosenKey;
+  private boolean awaitsWork = true;
+  /** Whether the application's first statement had another key, which may have changed back since. */
+  private boolean misrouted;
 
   /** The transaction must have just begun. */
   RoutingCheck(LazyConnections lazy) {
     router = lazy.router();
     keyAtBegin = currentKey();
+  }
+
+  /** Checks the key at the application's first statement. Nobody may have the connection yet. */
+  void watch(BoundConnection connection) {
+    if (router == null) {
+      return;
+    }
+    connection.wrap(target -> WatchedConnection.wrap(target, this::beforeWork, null));
+    if (SpringTransaction.HAS_HIBERNATE) {
+      HibernateConnection.beforeStatements(this::beforeWork);
+    }
+  }
+
+  /** Only the first statement counts, because the key of a later one has no effect without Assent either. */
+  private void beforeWork() {
+    if (awaitsWork) {
+      awaitsWork = false;
+      misrouted = hasChanged();
+      beforeCommit();
+    }
+  }
+
+  /** An open-in-view session keeps its listener after the transaction. */
+  void end() {
+    awaitsWork = false;
   }
 
   /** Call it before Assent uses the connection. */
@@ -39,13 +67,14 @@ final class RoutingCheck {
 
   /** Call it after the work. It repeats an earlier refusal, which the application may have ignored. */
   void beforeCommit() {
-    if (!connectedFirst) {
-      return;
-    }
-    Object key = currentKey();
-    if (chosenKey == null || !chosenKey.equals(key) && !Objects.equals(key, keyAtBegin)) {
+    if (misrouted || hasChanged()) {
       throw refusal("the routing key has changed since, or was null");
     }
+  }
+
+  private boolean hasChanged() {
+    Object key = connectedFirst ? currentKey() : null;
+    return connectedFirst && (chosenKey == null || !chosenKey.equals(key) && !Objects.equals(key, keyAtBegin));
   }
 
   private @Nullable Object currentKey() {

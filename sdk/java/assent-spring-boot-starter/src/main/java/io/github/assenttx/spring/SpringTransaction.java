@@ -16,6 +16,7 @@ import java.util.stream.Stream;
 import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
 import org.springframework.jdbc.datasource.ConnectionHolder;
+import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.jdbc.support.SQLStateSQLExceptionTranslator;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
@@ -98,6 +99,7 @@ final class SpringTransaction implements LocalTransaction {
 
   static SpringTransaction begin(PlatformTransactionManager manager, DataSource source, Settings settings) throws SQLException {
     checkNoneActive();
+    boolean shared = BoundConnections.isShared(source);
     TransactionStatus status;
     try {
       status = ControllerCall.beginBranch(() -> manager.getTransaction(SEPARATE));
@@ -109,6 +111,8 @@ final class SpringTransaction implements LocalTransaction {
       if (TransactionSynchronizationManager.getResource(source) instanceof ConnectionHolder holder) {
         RoutingCheck routing = new RoutingCheck(settings.lazy);
         routing.beforeStatement(holder::getConnection);
+        routing.watch(new BoundConnection(source, shared ? null : BoundConnections.ownerOf(status),
+            manager instanceof DataSourceTransactionManager, holder, null));
         Connection connection = holder.getConnection(); // Hibernate may connect only now
         SpringTransaction branch = new SpringTransaction(manager, status, connection, settings, routing);
         TransactionSynchronizationManager.registerSynchronization(new Marker(branch));
@@ -215,6 +219,7 @@ final class SpringTransaction implements LocalTransaction {
   @Override
   public void end(End how) throws SQLException {
     ending = how;
+    routing.end();
     if (how == End.COMMIT) {
       manager.commit(status);
     } else if (how == End.COMMITTED) {

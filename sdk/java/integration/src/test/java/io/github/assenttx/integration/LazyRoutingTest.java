@@ -99,16 +99,39 @@ class LazyRoutingTest {
         }
       }
       Consumer<String> write = text -> jdbc.update("INSERT INTO routed_note VALUES (?)", text);
+      Consumer<Runnable> transaction = service.equals("maria") ? work -> template.executeWithoutResult(status -> {
+        decide.run();
+        work.run();
+      }) : work -> context.getBean(Assent.class).run(tx -> work.run());
+      TENANT.set("home");
+      context.getBeanProvider(EntityManagerFactory.class).ifAvailable(factory ->
+          failure(IllegalStateException.class, "ROUTING_KEY_LATE", () -> transaction.accept(() -> asTenant("acme",
+              () -> SharedEntityManagerCreator.createSharedEntityManager(factory).find(RoutedNote.class, "first")))));
+      transaction.accept(() -> { // after the application's first statement, a new key has no effect without Assent either
+        jdbc.update("DELETE FROM routed_note");
+        asTenant("acme", () -> jdbc.execute("SELECT 1"));
+      });
+      TENANT.remove();
       if (service.equals("maria")) {
         checkLocalCommits(template, decide, write);
       } else {
-        assertRefusesLateKeys(work -> context.getBean(Assent.class).run(tx -> work.run()), write);
+        assertRefusesLateKeys(transaction, write);
       }
       List<String> paid = service.equals("maria") ? List.of("paid", "paid in a scope", "paid later") : List.of("paid");
       Await.equal(paid, () -> home.query("SELECT text FROM routed_note ORDER BY 1"));
     } finally {
       TENANT.remove();
       home.query("DROP DATABASE " + other.uri().getPath().substring(1));
+    }
+  }
+
+  private static void asTenant(String tenant, Runnable work) {
+    String previous = TENANT.get();
+    TENANT.set(tenant);
+    try {
+      work.run();
+    } finally {
+      TENANT.set(previous);
     }
   }
 
@@ -132,7 +155,7 @@ class LazyRoutingTest {
   /** In the transaction, Assent's statement precedes the work. */
   private static void assertRefusesLateKeys(Consumer<Runnable> transaction, Consumer<String> write) {
     for (String early : Arrays.asList(null, "home")) {
-      for (String last : Arrays.asList(null, "acme")) {
+      for (String last : Arrays.asList(null, "acme", "home")) {
         TENANT.set(early);
         failure(IllegalStateException.class, "ROUTING_KEY_LATE", () -> transaction.accept(() -> {
           TENANT.set("acme");
