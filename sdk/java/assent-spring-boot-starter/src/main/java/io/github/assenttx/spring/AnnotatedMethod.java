@@ -146,7 +146,9 @@ record AnnotatedMethod(String bean, Method method, Annotation annotation, boolea
   void addTo(Participant.Builder builder, ConfigurableListableBeanFactory beans) {
     if (annotation instanceof AssentOperation operation) {
       String name = operation.value().isEmpty() ? method.getName() : operation.value();
-      builder.operationWithResult(name, payloadType(), invoker(beans)::call, locks(operation));
+      Invoker plain = invoker(beans);
+      builder.operationWithResult(name, payloadType(), (call, payload) -> EnclosingWork.ofOperation(() -> plain.call(call, payload)),
+          locks(operation));
     } else if (annotation instanceof AssentAction action) {
       Lock[] locks = Stream.of(action.locks()).map(Lock::exclusive).toArray(Lock[]::new);
       if (external) {

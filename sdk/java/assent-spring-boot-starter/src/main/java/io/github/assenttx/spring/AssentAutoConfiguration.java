@@ -18,6 +18,7 @@ import org.springframework.beans.factory.BeanFactory;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.SmartInitializingSingleton;
 import org.springframework.beans.factory.config.BeanDefinition;
+import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.AnyNestedCondition;
@@ -146,6 +147,16 @@ public class AssentAutoConfiguration {
   @Bean
   static AdvicePlacement assentAdvicePlacement(BeanFactory beans) {
     return new AdvicePlacement(beans);
+  }
+
+  @Bean
+  static Propagations assentPropagations(BeanFactory beans) {
+    return new Propagations(beans);
+  }
+
+  @Bean
+  static BeanPostProcessor assentSeparateWrites(Propagations propagations) {
+    return WriteCheck.onEachManager(check -> new SeparateWrites(check, propagations));
   }
 
   @Bean

@@ -53,7 +53,7 @@ class AssentJtaAutoConfiguration {
     Supplier<Assent> assent = SingletonSupplier.of(() -> provider.getIfAvailable(() -> {
       throw new IllegalStateException("a transaction that writes to several databases needs Assent, but assent.enabled is false");
     }));
-    JtaManager.Builder builder = JtaManager.builder(assent).observers(() -> UnjoinedJtaWrites.begin(assent));
+    JtaManager.Builder builder = JtaManager.builder(assent).observers(() -> JtaWrites.begin(assent));
     Binder.get(environment).bind("assent.deadline", Duration.class).ifBound(builder::submissionDeadline);
     databases.addTo(builder);
     return builder.build();

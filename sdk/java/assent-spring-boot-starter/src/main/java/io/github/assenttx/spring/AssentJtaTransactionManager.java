@@ -15,7 +15,7 @@ import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.transaction.support.TransactionSynchronizationUtils;
 
-/** Spring's manager for JTA, with what {@link LocalCommits} and {@link UnjoinedJtaWrites} need from it. */
+/** Spring's manager for JTA, with what {@link LocalCommits} and {@link JtaWrites} need from it. */
 @SuppressWarnings("serial") // like its superclass, it could be deserialized only with JNDI
 class AssentJtaTransactionManager extends JtaTransactionManager {
   private final JtaManager jta;
@@ -28,16 +28,11 @@ class AssentJtaTransactionManager extends JtaTransactionManager {
   @Override
   protected void doJtaBegin(JtaTransactionObject transaction, TransactionDefinition definition)
       throws NotSupportedException, SystemException {
-    ControllerCall call = ControllerCall.current();
-    if (call != null) {
-      call.beginningSeparate = definition.getPropagationBehavior() == TransactionDefinition.PROPAGATION_REQUIRES_NEW;
-    }
+    JtaWrites.REQUIRES_NEW.set(definition.getPropagationBehavior() == TransactionDefinition.PROPAGATION_REQUIRES_NEW);
     try {
       super.doJtaBegin(transaction, definition);
     } finally {
-      if (call != null) {
-        call.beginningSeparate = false;
-      }
+      JtaWrites.REQUIRES_NEW.remove();
     }
   }
 

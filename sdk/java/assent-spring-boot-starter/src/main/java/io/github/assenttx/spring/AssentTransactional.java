@@ -59,6 +59,6 @@ public @interface AssentTransactional {
   /** How often the method may run. */
   int tries() default 10;
 
-  /** Set to false if the method has no database work that belongs to the transaction. */
+  /** Set to false if the method has no database work that belongs to the transaction. A plain transaction in it may then only read. */
   boolean own() default true;
 }

@@ -10,8 +10,6 @@ final class ControllerCall {
 
   /** The request's method and path. */
   final String request;
-  /** Whether the JTA transaction that is beginning has the propagation REQUIRES_NEW. */
-  boolean beginningSeparate;
   private boolean beginningBranch;
   private @Nullable Outermost outermost;
 

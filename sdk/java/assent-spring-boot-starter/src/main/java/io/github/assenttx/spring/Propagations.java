@@ -13,6 +13,8 @@ import org.springframework.aop.framework.AopProxyUtils;
 import org.springframework.aop.support.DefaultPointcutAdvisor;
 import org.springframework.beans.factory.BeanFactory;
 import org.springframework.beans.factory.config.SmartInstantiationAwareBeanPostProcessor;
+import org.springframework.transaction.TransactionDefinition;
+import org.springframework.transaction.TransactionExecution;
 import org.springframework.transaction.interceptor.TransactionAspectSupport;
 import org.springframework.transaction.interceptor.TransactionInterceptor;
 import org.springframework.transaction.support.TransactionTemplate;
@@ -33,8 +35,14 @@ final class Propagations implements SmartInstantiationAwareBeanPostProcessor {
 
   /** Returns null if the application has called the transaction manager in another way. */
   @Nullable Integer of(ControllerCall.Outermost local) {
-    TransactionTemplate template = templates.get(local.transaction.getTransactionName());
-    return template == null ? local.propagation : Integer.valueOf(template.getPropagationBehavior());
+    Integer template = ofTemplate(local.transaction);
+    return template == null ? local.propagation : template;
+  }
+
+  /** Returns null unless a singleton TransactionTemplate has begun the transaction. */
+  @Nullable Integer ofTemplate(TransactionExecution transaction) {
+    TransactionTemplate template = templates.get(transaction.getTransactionName());
+    return template == null ? null : template.getPropagationBehavior();
   }
 
   /** The proxy of a bean in a circular reference is seen only here. */
@@ -74,13 +82,20 @@ final class Propagations implements SmartInstantiationAwareBeanPostProcessor {
   private static final class Reporter extends TransactionAspectSupport implements MethodInterceptor {
     @Override
     public @Nullable Object invoke(MethodInvocation invocation) throws Throwable {
-      ControllerCall call = ControllerCall.current();
       TransactionInfo info = currentTransactionInfo();
-      if (call != null && info != null && info.getTransactionAttribute() != null) {
-        ControllerCall.Outermost local = call.find(info.getTransactionStatus());
-        if (local != null) {
-          local.propagation = info.getTransactionAttribute().getPropagationBehavior();
-        }
+      if (info == null || info.getTransactionAttribute() == null || info.getTransactionStatus() == null) {
+        return invocation.proceed();
+      }
+      int propagation = info.getTransactionAttribute().getPropagationBehavior();
+      ControllerCall call = ControllerCall.current();
+      ControllerCall.Outermost local = call == null ? null : call.find(info.getTransactionStatus());
+      if (local != null) {
+        local.propagation = propagation;
+      }
+      EnclosingWork work = EnclosingWork.current();
+      if (work != null && (propagation == TransactionDefinition.PROPAGATION_REQUIRES_NEW
+          || propagation == TransactionDefinition.PROPAGATION_NOT_SUPPORTED)) {
+        work.separate(info.getTransactionStatus());
       }
       return invocation.proceed();
     }

@@ -245,7 +245,15 @@ final class SpringTransaction implements LocalTransaction {
   }
 
   /** Identifies a branch's transaction. Spring suspends it together with the transaction. */
-  private record Marker(SpringTransaction branch) implements TransactionSynchronization {}
+  private record Marker(SpringTransaction branch) implements TransactionSynchronization {
+    @Override
+    public void suspend() {
+      EnclosingWork work = EnclosingWork.current();
+      if (work != null) {
+        work.beforeSuspension(branch.settings.lazy.source());
+      }
+    }
+  }
 
   /** What is left of a hook once its {@code beforeCommit} has run. */
   private final class Remainder implements TransactionSynchronization {

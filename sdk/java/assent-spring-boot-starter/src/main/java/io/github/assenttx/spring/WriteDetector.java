@@ -9,6 +9,8 @@ import java.util.function.Supplier;
 import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
 import org.springframework.jdbc.datasource.ConnectionHolder;
+import org.springframework.jdbc.datasource.JdbcTransactionObjectSupport;
+import org.springframework.transaction.TransactionExecution;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /** Asks the database whether a local transaction has changed rows. It needs no privilege, and a locking read does not count. */
@@ -35,10 +37,15 @@ final class WriteDetector {
     this.atBegin = atBegin;
   }
 
-  /** Watches the thread's only transaction, which has just begun. Returns null if that transaction does not use JDBC. */
-  static @Nullable WriteDetector begin() throws SQLException {
+  /** Watches a transaction that has just begun. Returns null if that transaction does not use JDBC. */
+  static @Nullable WriteDetector begin(TransactionExecution transaction) throws SQLException {
+    JdbcTransactionObjectSupport jdbc = BoundConnections.ownerOf(transaction);
+    if (jdbc == null || !jdbc.hasConnectionHolder()) {
+      return null;
+    }
+    ConnectionHolder holder = jdbc.getConnectionHolder();
     for (var resource : TransactionSynchronizationManager.getResourceMap().entrySet()) {
-      if (resource.getValue() instanceof ConnectionHolder holder) {
+      if (resource.getValue() == holder) {
         // A lazy connection must stay lazy, because the application may not have chosen its database yet.
         boolean lazy = resource.getKey() instanceof DataSource source && LazyConnections.isLazy(source);
         return lazy ? new WriteDetector(holder::getConnection, null) : watch(holder::getConnection);

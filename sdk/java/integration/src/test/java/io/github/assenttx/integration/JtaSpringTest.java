@@ -24,6 +24,7 @@ import io.github.assenttx.jtashop.orders.Purchase;
 import io.github.assenttx.jtashop.orders.Purchases;
 import io.github.assenttx.spring.AssentAutoConfiguration;
 import io.github.assenttx.spring.AssentRequestInterceptor;
+import io.github.assenttx.spring.AssentTransactional;
 import io.github.assenttx.spring.LocalCommits;
 import io.micrometer.core.instrument.MeterRegistry;
 import jakarta.transaction.Status;
@@ -53,6 +54,7 @@ import org.springframework.jdbc.datasource.LazyConnectionDataSourceProxy;
 import org.springframework.jdbc.support.JdbcTransactionManager;
 import org.springframework.orm.jpa.LocalContainerEntityManagerFactoryBean;
 import org.springframework.orm.jpa.vendor.HibernateJpaVendorAdapter;
+import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionManager;
 import org.springframework.transaction.UnexpectedRollbackException;
 import org.springframework.transaction.annotation.Propagation;
@@ -114,6 +116,11 @@ class JtaSpringTest {
 
     @Transactional(readOnly = true)
     public void readOnly(Runnable work) {
+      work.run();
+    }
+
+    @AssentTransactional(own = false)
+    public void interactive(Runnable work) {
       work.run();
     }
 
@@ -447,6 +454,20 @@ class JtaSpringTest {
       methods.plain(() -> ledgerSql.queryForList("SELECT id FROM entry WHERE id = ? FOR UPDATE", id));
       return null;
     }, true));
+    assertEquals(BOTH, stored(id));
+  }
+
+  @Test
+  void interactiveTransactionMayWriteOnlySeparately() throws Exception {
+    failure(IllegalStateException.class, "SEPARATE_WRITE", () -> methods.interactive(() -> checkout.place(id, 5)));
+    assertEquals("", stored(id));
+    methods.interactive(() -> {
+      methods.plain(purchases::count);
+      TransactionTemplate separate = new TransactionTemplate(context.getBean(PlatformTransactionManager.class));
+      separate.setPropagationBehavior(Propagation.REQUIRES_NEW.value());
+      separate.executeWithoutResult(status -> checkout.place(id, 5));
+      methods.outside(() -> checkout.place(IDS.incrementAndGet(), 5));
+    });
     assertEquals(BOTH, stored(id));
   }
 

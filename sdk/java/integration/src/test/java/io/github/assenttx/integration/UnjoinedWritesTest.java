@@ -269,7 +269,7 @@ class UnjoinedWritesTest {
       strict.getBean(Transfers.class).audit();
       methods.plain(() -> strict.publishEvent(new Ledger.Closed("listener")));
       methods.independent(() -> methods.write("independent"));
-      methods.branchless(() -> methods.write("branchless"));
+      methods.branchless(() -> methods.separate(() -> methods.write("branchless")));
       methods.joined(() -> {
         methods.write("joined");
         methods.separate(() -> methods.write("inner"));

@@ -35,7 +35,7 @@ public final class WriteDetection {
 
   private static void assertDetects(JdbcTemplate jdbc, String sql, boolean written) {
     new TransactionTemplate(new JdbcTransactionManager(jdbc.getDataSource())).executeWithoutResult(status -> {
-      WriteDetector detector = assertDoesNotThrow(WriteDetector::begin);
+      WriteDetector detector = assertDoesNotThrow(() -> WriteDetector.begin(status));
       jdbc.execute(sql);
       assertEquals(written, assertDoesNotThrow(detector::hasWritten), sql);
     });
