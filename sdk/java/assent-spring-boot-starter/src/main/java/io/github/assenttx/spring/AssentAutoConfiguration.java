@@ -6,6 +6,7 @@ import io.github.assenttx.Database;
 import io.github.assenttx.Jackson2Codec;
 import io.github.assenttx.Jackson3Codec;
 import io.github.assenttx.Participant;
+import jakarta.servlet.DispatcherType;
 import java.lang.System.Logger.Level;
 import java.nio.file.Path;
 import java.util.ArrayList;
@@ -271,7 +272,9 @@ public class AssentAutoConfiguration {
 
     @Bean
     FilterRegistrationBean<UnjoinedFilter> assentUnjoinedRequests(ObjectProvider<Assent> assent, AssentProperties properties) {
-      return new FilterRegistrationBean<>(new UnjoinedFilter(assent, properties.unjoinedRequests()));
+      var filter = new FilterRegistrationBean<>(new UnjoinedFilter(assent, properties.unjoinedRequests()));
+      filter.setDispatcherTypes(DispatcherType.REQUEST, DispatcherType.ASYNC); // the second dispatch sends an asynchronous result
+      return filter;
     }
 
     /** A filter, because a SecurityFilterChain for these routes would turn off the default chain that protects all others. */

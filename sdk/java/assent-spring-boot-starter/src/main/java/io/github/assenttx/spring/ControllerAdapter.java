@@ -6,12 +6,16 @@ import jakarta.servlet.http.HttpServletResponse;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.concurrent.Callable;
 import java.util.concurrent.ConcurrentHashMap;
 import org.jspecify.annotations.Nullable;
 import org.springframework.beans.factory.BeanFactoryUtils;
 import org.springframework.context.ApplicationContext;
 import org.springframework.core.Ordered;
 import org.springframework.core.annotation.AnnotationAwareOrderComparator;
+import org.springframework.web.context.request.NativeWebRequest;
+import org.springframework.web.context.request.async.CallableProcessingInterceptor;
+import org.springframework.web.context.request.async.WebAsyncUtils;
 import org.springframework.web.method.HandlerMethod;
 import org.springframework.web.servlet.HandlerAdapter;
 import org.springframework.web.servlet.ModelAndView;
@@ -38,10 +42,25 @@ final class ControllerAdapter implements HandlerAdapter, Ordered {
 
   @Override
   public @Nullable ModelAndView handle(HttpServletRequest request, HttpServletResponse response, Object handler) throws Exception {
-    ControllerCall.start(request.getMethod() + " " + request.getRequestURI());
+    String name = request.getMethod() + " " + request.getRequestURI();
+    WebAsyncUtils.getAsyncManager(request).registerCallableInterceptor(AroundCallable.class, new AroundCallable(name));
+    ControllerCall.start(name);
     try {
       return usual(request, handler).handle(request, response, handler);
     } finally {
+      ControllerCall.end();
+    }
+  }
+
+  /** A Callable that a controller returns is the rest of that controller, on another thread. */
+  private record AroundCallable(String name) implements CallableProcessingInterceptor {
+    @Override
+    public <T> void preProcess(NativeWebRequest request, Callable<T> task) {
+      ControllerCall.start(name);
+    }
+
+    @Override
+    public <T> void postProcess(NativeWebRequest request, Callable<T> task, @Nullable Object result) {
       ControllerCall.end();
     }
   }

@@ -1,6 +1,7 @@
 package io.github.assenttx.spring;
 
 import io.github.assenttx.LocalTransaction;
+import io.github.assenttx.Tx;
 import java.lang.System.Logger.Level;
 import java.sql.Connection;
 import java.sql.SQLException;
@@ -139,6 +140,9 @@ final class SpringTransaction implements LocalTransaction {
     hooksCanRun = canRun;
     if (!canRun) { // a join, possibly without an annotation
       CurrentRequest.markHandled();
+      if (CurrentRequest.header(Tx.HEADER) == null) {
+        Tx.find().map(Tx::id).ifPresent(ExpectedJoin::report);
+      }
     }
     checkNotRollbackOnly();
     settings.cacheCheck.run(); // the work may have loaded a lazy mapper, whose cache is filled in beforeCommit

@@ -21,6 +21,7 @@ import org.springframework.beans.factory.ObjectProvider;
 /** Reports a request that names a transaction and succeeds without joining it. It may have written in autocommit mode. */
 final class UnjoinedFilter implements Filter {
   private static final Set<String> READS = Set.of("GET", "HEAD", "OPTIONS");
+  private static final String JOIN = ExpectedJoin.class.getName();
 
   private final ObjectProvider<Assent> assent;
   private final AssentProperties.Unjoined treatment;
@@ -33,6 +34,9 @@ final class UnjoinedFilter implements Filter {
   @Override
   public void doFilter(ServletRequest request, ServletResponse response, FilterChain chain) throws IOException, ServletException {
     if (request instanceof HttpServletRequest http && CurrentRequest.invitesJoin(http::getHeader)) {
+      if (request.getAttribute(JOIN) == null) { // the first dispatch
+        request.setAttribute(JOIN, ExpectedJoin.of(http.getHeader(Tx.HEADER)));
+      }
       CheckedResponse checked = new CheckedResponse(http, (HttpServletResponse) response);
       chain.doFilter(request, checked);
       checked.check();
@@ -53,15 +57,17 @@ final class UnjoinedFilter implements Filter {
 
     void check() {
       ControllerCall.end(); // a session store writes when the response begins
-      // An asynchronous request may join on another thread, where this filter cannot see it.
+      // An asynchronous request may still join, so it is checked at its last dispatch.
       if (checked.getAndSet(true) || READS.contains(request.getMethod()) || getStatus() >= SC_BAD_REQUEST || request.isAsyncStarted()
-          || request.getAttribute(CurrentRequest.HANDLED) != null) {
+          || request.getAttribute(CurrentRequest.HANDLED) != null
+          || request.getAttribute(JOIN) instanceof ExpectedJoin join && join.hasHappened()) {
         return;
       }
       String message = "NOT_JOINED: " + request.getMethod() + " " + request.getRequestURI() + " has the header " + Tx.HEADER
           + ", but its work is outside that transaction: add @AssentJoin or @AssentTransactional, or do not send the header";
       if (treatment == AssentProperties.Unjoined.REJECT) {
         assent.getObject().refuseJoin(request::getHeader);
+        setContentLength(-1); // the length of the controller's result would truncate the error
         throw new IllegalStateException(message);
       }
       System.getLogger("io.github.assenttx").log(Level.WARNING, message);

@@ -6,7 +6,10 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import io.github.assenttx.AbortedException;
+import io.github.assenttx.Assent;
 import io.github.assenttx.Operation;
+import io.github.assenttx.Tx;
+import io.github.assenttx.TxOptions;
 import io.github.assenttx.spring.AssentJoin;
 import io.github.assenttx.spring.AssentRequestInterceptor;
 import io.github.assenttx.spring.AssentTransactional;
@@ -22,6 +25,8 @@ import java.io.IOException;
 import java.sql.SQLException;
 import java.util.List;
 import java.util.Set;
+import java.util.concurrent.Callable;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.logging.Level;
 import java.util.logging.Logger;
@@ -37,6 +42,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.MethodSource;
+import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.boot.web.servlet.FilterRegistrationBean;
 import org.springframework.context.ConfigurableApplicationContext;
@@ -55,6 +61,8 @@ import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.event.TransactionalEventListener;
 import org.springframework.transaction.support.TransactionTemplate;
 import org.springframework.web.bind.annotation.ExceptionHandler;
+import org.springframework.web.bind.annotation.PostMapping;
+import org.springframework.web.bind.annotation.RequestHeader;
 import org.springframework.web.bind.annotation.RequestMapping;
 import org.springframework.web.bind.annotation.RestController;
 import org.springframework.web.client.RestClient;
@@ -76,6 +84,7 @@ class UnjoinedWritesTest {
   private static ConfigurableApplicationContext lenient;
   private static Methods methods;
   private static volatile Runnable controllerWork;
+  private static volatile String callerId;
 
   interface Transfers extends CrudRepository<Ledger.Transfer, Long> {
     @Modifying
@@ -136,6 +145,17 @@ class UnjoinedWritesTest {
     String work() {
       controllerWork.run();
       return "done";
+    }
+
+    @PostMapping("/callable")
+    Callable<String> callable() {
+      return this::work;
+    }
+
+    @PostMapping("/future")
+    CompletableFuture<String> future(@RequestHeader(Tx.HEADER) String id) {
+      callerId = id;
+      return CompletableFuture.supplyAsync(this::work);
     }
 
     @ExceptionHandler
@@ -259,6 +279,34 @@ class UnjoinedWritesTest {
     assertNotes();
     assertCommits(lenient, "POST", "/work", () -> plain.plain(() -> lenient.getBean(JdbcTemplate.class).execute("TABLE note")));
     assertLinesMatch(List.of("NOT_JOINED: POST /work .*"), WARNINGS); // the request may have written in autocommit mode
+  }
+
+  @ParameterizedTest
+  @ValueSource(strings = {"/callable", "/future"})
+  void asynchronousRequestMustJoin(String path) {
+    assertThrows(AbortedException.class, () -> servers.coordinator.client().build().run(tx -> {
+      String response = request(strict, "POST", path, () -> {});
+      assertTrue(response.contains("NOT_JOINED: POST " + path), response);
+    }));
+    assertCommits(lenient, "POST", path, () -> {});
+    assertLinesMatch(List.of("NOT_JOINED: POST " + path + " .*"), WARNINGS);
+  }
+
+  @Test
+  void asynchronousRequestMayJoinOnAnyThread() throws Exception {
+    assertCommits(strict, "POST", "/callable", () -> methods.joined(() -> methods.write("callable")));
+    assertCommits(strict, "POST", "/future", () -> strict.getBean(Assent.class).join(name -> callerId, TxOptions.defaults(), tx -> {
+      methods.write("future");
+      return true;
+    }));
+    assertNotes("callable", "future");
+  }
+
+  @Test
+  void plainWriteOfACallableIsRolledBack() throws Exception {
+    assertThrows(AbortedException.class, () -> servers.coordinator.client().build()
+        .run(tx -> request(lenient, "POST", "/callable", () -> lenient.getBean(Methods.class).write("lost"))));
+    assertNotes();
   }
 
   @Test
