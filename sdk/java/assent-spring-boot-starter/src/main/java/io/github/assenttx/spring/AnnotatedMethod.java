@@ -86,8 +86,10 @@ record AnnotatedMethod(String bean, Method method, Annotation annotation, boolea
     require((method.getModifiers() & (Modifier.PRIVATE | Modifier.FINAL | Modifier.STATIC)) == 0,
         "must not be private, final or static, because no proxy can intercept it");
     Class<?> result = method.getReturnType();
-    require(!Future.class.isAssignableFrom(result) && !CompletionStage.class.isAssignableFrom(result)
-        && !result.getName().startsWith("reactor."), "must not be asynchronous, because its work would be outside the transaction");
+    boolean deferred = Future.class.isAssignableFrom(result) || CompletionStage.class.isAssignableFrom(result)
+        || result.getName().startsWith("reactor.");
+    require(!deferred || Future.class.isAssignableFrom(result) && isAsync(beans), // such a future only carries the method's result
+        "must not be asynchronous, because its work would be outside the transaction");
     require(annotation instanceof AssentTransactional || !isAsync(beans),
         "must not be @Async, because its work would be outside the transaction");
     TransactionAttribute local = localAttribute(beans);

@@ -10,6 +10,7 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.Future;
 import java.util.stream.Stream;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.aopalliance.intercept.MethodInvocation;
@@ -91,9 +92,7 @@ final class AssentInterceptor implements MethodInterceptor {
 
     TransactionDefinition declared = own ? attributes.getTransactionAttribute(method, type) : null;
     LocalAttributes local = new LocalAttributes(declared == null ? TransactionDefinition.withDefaults() : declared);
-    // An invocation remembers its place among the interceptors, so each try needs a copy.
-    CacheChanges.Invocation<Optional<Object>, Throwable> body =
-        () -> Optional.ofNullable(((ProxyMethodInvocation) invocation).invocableClone().proceed());
+    CacheChanges.Invocation<Optional<Object>, Throwable> body = () -> Optional.ofNullable(proceed(invocation));
     if (joins) {
       return assent.obtain().join(CurrentRequest::header, local.applyTo(options), local.around(tx -> body.proceed())).orElse(null);
     }
@@ -106,6 +105,21 @@ final class AssentInterceptor implements MethodInterceptor {
       return assent.obtain().call(local.applyTo(options), local.around(tx -> cache.collectInBranch(body))).orElse(null);
     }
     return callWithoutBranch(options, cache, body).orElse(null);
+  }
+
+  /** Calls the method. An {@code @Async} one may report its result in a future, which must have succeeded before the commit. */
+  private static @Nullable Object proceed(MethodInvocation invocation) throws Throwable {
+    // An invocation remembers its place among the interceptors, so each try needs a copy.
+    Object result = ((ProxyMethodInvocation) invocation).invocableClone().proceed();
+    if (!(result instanceof Future<?> future) || !Future.class.isAssignableFrom(invocation.getMethod().getReturnType())) {
+      return result;
+    }
+    return switch (future.state()) {
+      case SUCCESS -> future;
+      case FAILED -> throw future.exceptionNow();
+      case RUNNING, CANCELLED -> throw new IllegalStateException("an @AssentTransactional method must return a completed future, "
+          + "because later work would be outside the transaction");
+    };
   }
 
   /** No local transaction reports this outcome to the cache. */

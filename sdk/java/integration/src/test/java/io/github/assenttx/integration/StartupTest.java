@@ -14,10 +14,15 @@ import io.github.assenttx.spring.AssentAutoConfiguration;
 import io.github.assenttx.spring.AssentJoin;
 import io.github.assenttx.spring.AssentOperation;
 import io.github.assenttx.spring.AssentTransactional;
+import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.ExecutionException;
+import java.util.function.Function;
+import java.util.function.Supplier;
 import java.util.logging.Level;
 import java.util.logging.Logger;
 import javax.sql.DataSource;
@@ -39,7 +44,10 @@ import org.springframework.context.annotation.Import;
 import org.springframework.core.env.MapPropertySource;
 import org.springframework.core.env.MutablePropertySources;
 import org.springframework.expression.spel.standard.SpelExpressionParser;
+import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.support.JdbcTransactionManager;
+import org.springframework.scheduling.annotation.Async;
+import org.springframework.scheduling.annotation.EnableAsync;
 import org.springframework.transaction.annotation.EnableTransactionManagement;
 import org.springframework.transaction.annotation.Transactional;
 
@@ -105,6 +113,30 @@ class StartupTest {
     }
     for (String attribute : List.of("readOnly", "noRollbackFor")) {
       assertEquals(1, warnings.stream().filter(warning -> warning.contains(attribute)).count(), warnings::toString);
+    }
+  }
+
+  @EnableAsync
+  static class Background {
+    @Async
+    @AssentTransactional
+    public CompletableFuture<String> run(Supplier<CompletableFuture<String>> work) {
+      return work.get();
+    }
+  }
+
+  @Test
+  void asyncMethodCommitsOnlyWithASuccessfulFuture() throws Exception {
+    servers.database.query("CREATE TABLE note (text text)");
+    try (var context = start(Background.class, Map.of("assent.own", "shop-db"))) {
+      Function<CompletableFuture<String>, CompletableFuture<String>> call = result -> context.getBean(Background.class).run(() -> {
+        new JdbcTemplate(context.getBean(DataSource.class)).update("INSERT INTO note VALUES (?)", result.state().name());
+        return result;
+      });
+      failure(ExecutionException.class, "sold out", call.apply(CompletableFuture.failedFuture(new IOException("sold out")))::get);
+      failure(ExecutionException.class, "completed future", call.apply(new CompletableFuture<>())::get);
+      assertEquals("placed", call.apply(CompletableFuture.completedFuture("placed")).get());
+      Await.equal(List.of("SUCCESS"), () -> servers.database.query("SELECT text FROM note"));
     }
   }
 
