@@ -24,6 +24,7 @@ import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionException;
 import org.springframework.transaction.TransactionManager;
 import org.springframework.transaction.TransactionStatus;
+import org.springframework.transaction.UnexpectedRollbackException;
 import org.springframework.transaction.support.DefaultTransactionDefinition;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
@@ -194,7 +195,12 @@ final class SpringTransaction implements LocalTransaction {
 
   private void checkNotRollbackOnly() throws SQLException {
     if (status.isRollbackOnly()) {
-      throw new SQLException("the local transaction is marked as rollback-only", "25P02");
+      String message = "the local transaction is marked as rollback-only";
+      SQLException failure = new SQLException(message, "25P02");
+      if (Tx.find().isPresent()) { // a handler has no caller that expects Spring's exception
+        throw new UnexpectedRollbackException(message, failure);
+      }
+      throw failure;
     }
   }
 
