@@ -34,7 +34,8 @@ public final class Database implements AutoCloseable {
       END $$""";
 
   private final DataSource source;
-  private final LocalTransaction.Factory transactions;
+  /** Null if branches run on plain JDBC connections. */
+  private volatile LocalTransaction.@Nullable Factory transactions;
   private final int poolSize;
   /** Null unless the application has chosen a level. */
   private final @Nullable Isolation isolation;
@@ -48,7 +49,7 @@ public final class Database implements AutoCloseable {
   /** The isolation level of branches. */
   public enum Isolation { READ_COMMITTED, REPEATABLE_READ, SERIALIZABLE }
 
-  private Database(DataSource source, LocalTransaction.Factory transactions, int poolSize, @Nullable Isolation isolation) {
+  private Database(DataSource source, LocalTransaction.@Nullable Factory transactions, int poolSize, @Nullable Isolation isolation) {
     this.source = source;
     this.transactions = transactions;
     this.poolSize = poolSize;
@@ -58,12 +59,26 @@ public final class Database implements AutoCloseable {
 
   /** Runs branches on plain JDBC connections. */
   public static Database of(DataSource source) {
-    return of(source, () -> JdbcTransaction.begin(source));
+    return new Database(source, null, poolSizeOf(source), null);
   }
 
   /** Runs branches in a framework's transactions, which must use connections of the same source. */
   public static Database of(DataSource source, LocalTransaction.Factory transactions) {
     return new Database(source, transactions, poolSizeOf(source), null);
+  }
+
+  public DataSource source() {
+    return source;
+  }
+
+  /** Returns what begins the transactions of branches, or null if they run on plain JDBC connections. */
+  public LocalTransaction.@Nullable Factory framework() {
+    return transactions;
+  }
+
+  /** Lets a framework take over a database that the application has built. Later branches run in that framework's transactions. */
+  public void useFramework(LocalTransaction.Factory factory) {
+    transactions = factory;
   }
 
   /** States the size of the pool. That of HikariCP, DBCP and Tomcat is detected, and 10 is assumed for others. */
@@ -148,7 +163,9 @@ public final class Database implements AutoCloseable {
       return null;
     }
     try {
-      return new LocalWork(source, transactions.begin(), level == null ? isolation : level, release);
+      LocalTransaction.Factory factory = transactions;
+      LocalTransaction transaction = factory == null ? JdbcTransaction.begin(source) : factory.begin();
+      return new LocalWork(source, transaction, level == null ? isolation : level, release);
     } catch (Throwable failure) {
       release.run();
       throw failure;

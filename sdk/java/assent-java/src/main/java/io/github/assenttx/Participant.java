@@ -25,6 +25,7 @@ import org.jspecify.annotations.Nullable;
  */
 public final class Participant {
   private final Definition service;
+  private final Database database;
   private final String identity;
   private final @Nullable String cluster;
   private final Routes routes;
@@ -70,6 +71,7 @@ public final class Participant {
   private Participant(Definition service, Database database, @Nullable String zone) {
     Json data = database.setUp(service.name(), !service.operations().isEmpty(), !service.actions().isEmpty());
     this.service = service;
+    this.database = database;
     this.zone = zone;
     this.identity = data.get("identity").string();
     this.cluster = data.get("cluster").isNull() ? null : data.get("cluster").string();
@@ -78,6 +80,10 @@ public final class Participant {
 
   public static Builder builder(String name, Database database) {
     return new Builder(Settings.name(name), database);
+  }
+
+  public Database database() {
+    return database;
   }
 
   /** Serves a call. Do not interrupt it if the coordinator disconnects: the retry gets its vote. */

@@ -81,6 +81,10 @@ record AnnotatedMethod(String bean, Method method, Annotation annotation, boolea
     return annotation instanceof AssentUndo undo ? undo.value() : "";
   }
 
+  boolean hasOwnBranch() {
+    return annotation instanceof AssentJoin || annotation instanceof AssentTransactional transactional && transactional.own();
+  }
+
   /** Fails if the annotation would have no effect. */
   void check(ConfigurableListableBeanFactory beans, AssentProperties properties) {
     require((method.getModifiers() & (Modifier.PRIVATE | Modifier.FINAL | Modifier.STATIC)) == 0,
@@ -107,13 +111,13 @@ record AnnotatedMethod(String bean, Method method, Annotation annotation, boolea
     }
     checkCaches(beans);
     if (annotation instanceof AssentTransactional || annotation instanceof AssentJoin) {
-      boolean own = !(annotation instanceof AssentTransactional transactional) || transactional.own();
+      boolean own = hasOwnBranch();
       require(!own || properties.own() != null, "needs the setting assent.own: the service name of the agent on this database"
           + (annotation instanceof AssentTransactional ? ". If the method only calls other services, set own = false instead" : ""));
       require(own || !((AssentTransactional) annotation).lockAtBegin(), "has no own branch to lock at the begin: remove lockAtBegin");
       require(!beans.containsSingleton(bean) || AopUtils.isAopProxy(beans.getBean(bean)), "has no effect, because its bean has no proxy");
     } else {
-      require(beans.getBeanNamesForType(Participant.class).length > 0,
+      require(beans.containsBean("assentParticipant"), // the application's own Participant beans do not serve annotations
           "needs the setting assent.participant.name, and a servlet web application or assent.participant.listen");
     }
   }

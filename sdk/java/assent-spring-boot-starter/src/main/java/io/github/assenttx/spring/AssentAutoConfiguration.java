@@ -78,17 +78,7 @@ public class AssentAutoConfiguration {
   @Lazy // a client without an own branch needs no database
   @ConditionalOnMissingBean
   Database assentDatabase(AssentProperties properties, DataSource source, PlatformTransactionManager manager, BeanFactory beans) {
-    boolean hasJpa = isPresent("jakarta.persistence.EntityManagerFactory") && isPresent("org.springframework.orm.jpa.EntityManagerHolder");
-    if (hasJpa) {
-      JpaCheck.run(beans);
-    }
-    SpringTransaction.Settings settings = new SpringTransaction.Settings(cacheCheck(beans, source), new LazyConnections(source));
-    Database database = Database.of(source, () -> {
-      if (hasJpa) {
-        JpaCheck.checkSessionIsEmpty(manager);
-      }
-      return SpringTransaction.begin(manager, source, settings);
-    });
+    Database database = Database.of(source, new BranchTransactions(source, manager, beans));
     if (properties.isolation() != null) {
       database = database.withIsolation(properties.isolation());
     }
@@ -151,6 +141,11 @@ public class AssentAutoConfiguration {
   }
 
   @Bean
+  static ApplicationDatabases assentApplicationDatabases(BeanFactory beans) {
+    return new ApplicationDatabases(beans);
+  }
+
+  @Bean
   static Propagations assentPropagations(BeanFactory beans) {
     return new Propagations(beans);
   }
@@ -161,19 +156,24 @@ public class AssentAutoConfiguration {
   }
 
   @Bean
-  SmartInitializingSingleton assentAnnotationCheck(ConfigurableListableBeanFactory beans, AssentProperties properties) {
+  SmartInitializingSingleton assentAnnotationCheck(ConfigurableListableBeanFactory beans, AssentProperties properties,
+      ApplicationDatabases databases) {
     return () -> {
       if (!properties.enabled()) { // "no" or "off", which the conditions do not recognize
         throw new IllegalStateException("assent.enabled must be true or false");
       }
-      AnnotatedMethod.findAll(beans).forEach(method -> method.check(beans, properties));
+      List<AnnotatedMethod> methods = AnnotatedMethod.findAll(beans);
+      methods.forEach(method -> method.check(beans, properties));
+      if (methods.stream().anyMatch(AnnotatedMethod::hasOwnBranch)) {
+        databases.requireManaged(beans.getBean(Assent.class));
+      }
       if (beans.containsSingleton("assentDatabase") || properties.decidedBy() != null) {
         beans.getBeanProvider(DataSource.class).ifUnique(source -> cacheCheck(beans, source).run());
       }
     };
   }
 
-  private static Runnable cacheCheck(BeanFactory beans, DataSource source) {
+  static Runnable cacheCheck(BeanFactory beans, DataSource source) {
     return isPresent("org.apache.ibatis.session.SqlSessionFactory") ? new MyBatisCheck(beans, source) : () -> {};
   }
 
@@ -239,7 +239,9 @@ public class AssentAutoConfiguration {
   static class ParticipantConfiguration {
     @Bean
     @Lazy(false)
-    Participant assentParticipant(ConfigurableListableBeanFactory beans, AssentProperties properties, Database database, Codec codec) {
+    Participant assentParticipant(ConfigurableListableBeanFactory beans, AssentProperties properties, Database database, Codec codec,
+        ApplicationDatabases databases) {
+      databases.requireManaged(database);
       AssentProperties.Service service = properties.participant();
       if (!service.path().matches("(/[A-Za-z0-9._~-]+)+")) {
         throw new IllegalStateException("assent.participant.path must look like /assent");

@@ -48,11 +48,8 @@ final class CacheChanges implements TransactionSynchronization {
     }
   }
 
-  /** Like {@link #collect}, in a branch. Only a branch under Spring's transaction manager reports its outcome. */
+  /** Like {@link #collect}, in a branch, which reports its outcome. */
   <T, E extends Throwable> T collectInBranch(Invocation<T, E> invocation) throws E {
-    if (!TransactionSynchronizationManager.isSynchronizationActive()) { // the application has its own Database bean, on plain JDBC
-      return invocation.proceed();
-    }
     T result = collect(invocation);
     if (!changes.isEmpty()) {
       TransactionSynchronizationManager.registerSynchronization(this);
