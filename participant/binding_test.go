@@ -1,6 +1,7 @@
 package participant_test
 
 import (
+	"database/sql"
 	"errors"
 	"strings"
 	"testing"
@@ -11,15 +12,20 @@ import (
 )
 
 func TestServiceIsBoundToItsFirstCluster(t *testing.T) {
-	db := openLedger(t, ledgerFile(t))
-	// An earlier release has used the file, and has left a branch prepared.
-	prepared := id(1)
-	vote(t, start(t, db, nil), prepareCall(prepared, debit("a")), "yes")
-	_, err := db.ExecContext(t.Context(), `DROP TABLE assent_cluster`)
-	testkit.NoError(t, err)
-	finish(t, start(t, db, nil), prepared, participant.PhaseCommit, participant.OutcomeCommitted)
+	expectBinding(t, openLedger(t, ledgerFile(t)), nil)
+}
 
-	p := start(t, db, nil)
+// expectBinding calls a service from a second cluster, after an earlier release has left a branch prepared and the
+// database unbound.
+func expectBinding(t *testing.T, db *sql.DB, dialect func(*participant.Config)) {
+	t.Helper()
+	prepared := id(1)
+	vote(t, start(t, db, dialect), prepareCall(prepared, debit("a")), "yes")
+	_, err := db.ExecContext(t.Context(), `DELETE FROM assent_cluster`)
+	testkit.NoError(t, err)
+	finish(t, start(t, db, dialect), prepared, participant.PhaseCommit, participant.OutcomeCommitted)
+
+	p := start(t, db, dialect)
 	foreign := prepareCall(id(2), debit("b"))
 	foreign.Cluster = strings.Repeat("f", 32)
 	if v, err := p.Prepare(t.Context(), foreign); !errors.Is(err, participant.ErrCluster) || !strings.Contains(err.Error(), "rebind") {

@@ -46,7 +46,7 @@ func TestMySQL(t *testing.T) {
 			{"redaction", testMySQLRedaction},
 			{"limited account", testMySQLLimitedAccount},
 			{"dialects are not mixed", testMySQLDialectsNotMixed},
-			{"a handler with a key is bound", testMySQLHandlerWithKeyIsBound},
+			{"a handler is bound", testMySQLHandlerIsBound},
 			{"statement timeout", testMySQLStatementTimeout},
 			{"example", testMySQLExample},
 			{"XA rollback of a stuck session", testXAStuckSession},
@@ -483,8 +483,8 @@ func testMySQLDialectsNotMixed(t *testing.T, s *mysqltest.Server) {
 	})
 }
 
-func testMySQLHandlerWithKeyIsBound(t *testing.T, s *mysqltest.Server) {
-	expectBindingWithKey(t, s.Open(t, mysqlLedgerDatabase(t, s)), withMySQL(false))
+func testMySQLHandlerIsBound(t *testing.T, s *mysqltest.Server) {
+	expectBinding(t, s.Open(t, mysqlLedgerDatabase(t, s)), withMySQL(false))
 }
 
 func testMySQLUnsafeSettings(t *testing.T, s *mysqltest.Server) {

@@ -145,21 +145,8 @@ func notMixed(t *testing.T, s *postgres) {
 	})
 }
 
-func handlerWithKeyIsBound(t *testing.T, s *postgres) {
-	expectBindingWithKey(t, openPostgres(t, s.database(t)), ways["reserve"])
-}
-
-// expectBindingWithKey gives a key to a service that has prepared a branch without one.
-func expectBindingWithKey(t *testing.T, db *sql.DB, dialect func(*participant.Config)) {
-	t.Helper()
-	prepared := id(1)
-	vote(t, start(t, db, dialect), prepareCall(prepared, debit("a")), "yes")
-	expectBinding(t, db, prepared, true, func() *participant.Participant {
-		return start(t, db, func(c *participant.Config) {
-			dialect(c)
-			c.Keys = []string{newKey().Text()}
-		})
-	})
+func handlerIsBound(t *testing.T, s *postgres) {
+	expectBinding(t, openPostgres(t, s.database(t)), ways["reserve"])
 }
 
 // refusal returns the text of New's error, or "" if it succeeds.

@@ -63,7 +63,7 @@ func TestPostgreSQLSuiteOnASharedServer(t *testing.T) {
 		{"instances", testPostgresInstances},
 		{"inbox", testPostgresInbox},
 		{"rebind", boundAnew},
-		{"a handler with a key is bound", handlerWithKeyIsBound},
+		{"a handler is bound", handlerIsBound},
 		{"identities of databases", postgresIdentities},
 		{"foreign prepared transactions", foreignPrepared},
 		{"the two dialects are not mixed", notMixed},
