@@ -66,6 +66,13 @@ func (f schemaFacts) forgetsKeysAt(steps []sqlagent.Step, i int) bool {
 		(!f.keepsKeys || slices.ContainsFunc(steps, sqlagent.Step.ReadsGeneratedKey))
 }
 
+// forgetsKeysBefore reports whether forgetKeys must precede the first operations of a branch that does not reserve.
+func (f schemaFacts) forgetsKeysBefore(operations []*sqlagent.Operation) bool {
+	return !f.keepsKeys || slices.ContainsFunc(operations, func(op *sqlagent.Operation) bool {
+		return slices.ContainsFunc(op.Statements, func(s sqlagent.Statement) bool { return sqlagent.ReadsGeneratedKey(s.SQL) })
+	})
+}
+
 // mayReadKeys reports whether a step may call currval or lastval. It is false for declared changes that run neither a
 // trigger nor a column's default.
 func mayReadKeys(step sqlagent.Step) bool {

@@ -10,6 +10,9 @@ var (
 	readsGeneratedKey = regexp.MustCompile(`(?i)\b(lastval|currval|last_insert_id)"?\s*\(`)
 )
 
+// ReadsGeneratedKey reports whether the text of a statement asks the session for the last key that it has generated.
+func ReadsGeneratedKey(sql string) bool { return readsGeneratedKey.MatchString(sql) }
+
 // checkPhases reports where the reserve, confirm and cancel of an operation do not fit together.
 func (p *parser) checkPhases(t *template) error {
 	d := t.definition

@@ -368,7 +368,7 @@ var postgresCases = []*sqlCase{
 		name: "currval before nextval", twice: true, sql: list("INSERT INTO log VALUES (last_key())", "SELECT nextval('number')"),
 		lasting: true,
 		schema:  function("last_key", "RETURN currval('number'); EXCEPTION WHEN object_not_in_prerequisite_state THEN RETURN 0"),
-		only:    outside(own, aborts, repeats), except: except(differs(outside(reserves), `log: 1, \d+]|log: \d+, 1]`)),
+		only:    outside(own, aborts, repeats),
 	},
 
 	// Effects that PostgreSQL cannot prepare
