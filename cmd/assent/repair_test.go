@@ -37,7 +37,7 @@ const (
 	workingConfirm = addHeader + "confirm: [{sql: UPDATE counter SET n = n + $1 WHERE id = 1, args: [n], expect: {rows: 1}}]}\n"
 	brokenConfirm  = addHeader + "confirm: [{sql: UPDATE counter SET n = n + $1 WHERE id = 2, args: [n], expect: {rows: 1}}]}\n" +
 		"  take: {reserve: [{sql: UPDATE counter SET n = n - 1}]}\n" +
-		"  round: {params: {n: number}, confirm: [{sql: UPDATE counter SET n = $1, args: [n]}]}\n"
+		"  round: {params: {n: number}, confirm: [{sql: UPDATE counter SET n = $1::numeric, args: [n]}]}\n"
 )
 
 func startRepairSite(t *testing.T) *repairSite {
@@ -54,8 +54,7 @@ func startRepairSite(t *testing.T) *repairSite {
 	s.write(s.file, brokenConfirm)
 	s.serve(t.TempDir())
 	s.stopAgent = s.background("agent", "postgres", "--service", "bank", "--dsn", s.db.dsn, "--coordinator", s.url, "--operations", s.file)
-	s.await("bank has 1 operation that can lose data", "status")
-	s.await("bank has disabled 1 operation", "status")
+	s.await("bank has disabled 2 operations", "status")
 	s.run(exitOK, "old", fmt.Sprintf("service put old --prepare %[1]s/p --commit %[1]s/c --rollback %[1]s/r --status %[1]s/s", old.URL))
 	return s
 }

@@ -27,7 +27,7 @@ func TestDeclaredOperationsRunOnceRegistered(t *testing.T) {
 	a := f.open(coordinator(t, cluster), withOperations(t, `
 operations:
   debit:
-    params: {accounts: "integer[]", amount: number}
+    params: {accounts: "integer[]", amount: {type: number, scale: 0}}
     locks: ["account/{accounts}"]
     statements:
       - sql: UPDATE account SET balance = balance - ? WHERE id IN (?);

@@ -31,9 +31,12 @@ type template struct {
 
 	deriveLocks func(declare.Payload) ([]wire.DeclaredLock, error) // nil unless the operation reserves
 	example     *example                                           // may be nil
-	risk        string                                             // the first warning about a mistake that can lose data, or empty
+	writes      bool                                               // the file says so, or a statement shows it
 
-	missingPhase string // the warning about a reserve or a cancel that writes without its counterpart, which disables the operation
+	// A mistake that could lose data disables the operation; see whyUnsafe.
+	mistake  string                 // the first such mistake that the parser has found, or empty
+	unscaled []unscaledWrite        // see rounding.go
+	rounding atomic.Pointer[string] // why one of unscaled may be rounded, or empty; nil until the catalog has been read
 
 	handWritten bool     // the file has its reserve, confirm or cancel; only then do rehearse and mayDiffer apply
 	rehearse    *bool    // nil unless the file sets rehearse

@@ -35,6 +35,7 @@ func (c *Catalog) deriveAndReplace(ctx context.Context, file, previous operation
 	defer c.deriving.Unlock()
 	file, problems := c.deriver().derive(ctx, file)
 	c.markMisfits(file, file, problems)
+	c.checkScales(ctx, file)
 	return c.versions.Swap(&versions{current: file, previous: previous})
 }
 
@@ -72,7 +73,7 @@ func (c *Catalog) rederive(ctx context.Context) (conclusive bool) {
 	defer c.mover.wake()
 	base := c.versions.Load()
 	file, problems := c.deriver().derive(ctx, base.current)
-	if c.markMisfits(base.current, file, problems) {
+	if rescaled := c.checkScales(ctx, base.current); c.markMisfits(base.current, file, problems) || rescaled {
 		c.requestSweep(ctx)
 	}
 	if !maps.Equal(file, base.current) {

@@ -15,9 +15,10 @@ var (
 	routineCall   = regexp.MustCompile(`(?is)^\s*(?:call|select|select\s+\S+\s+(?:from|where))\s+([\w.]+)\s*\(`)
 	quotedName    = regexp.MustCompile("\"[\\w -]+\"|`[\\w -]+`")
 	builtIn       = regexp.MustCompile(
-		`(?i)^(?:(?:pg|jsonb?|array|bool|date|to)_.*|.*_agg|set_config|current_setting|sleep|unnest|now|extract|` +
+		`(?i)^(?:(?:pg|jsonb?|array|bool|date|to|st)_.*|.*_agg|set_config|current_setting|sleep|unnest|now|extract|` +
 			`not|exists|distinct|case|cast|convert|coalesce|nullif|if|ifnull|greatest|least|count|sum|min|max|avg|every|group_concat|row_to_json|` +
-			`abs|round|floor|ceil|length|concat|lower|upper|trim|substr|substring)$`)
+			`abs|round|trunc|floor|ceil|mod|power|sqrt|length|concat|lower|upper|trim|substr|substring|replace|format|md5|` +
+			`nextval|currval|lastval|last_insert_id|gen_random_uuid|uuid|rand|random|clock_timestamp|generate_series)$`)
 )
 
 // givenPhases distinguishes a phase that is written as an empty list from one that is absent.
@@ -30,58 +31,44 @@ func (p *parser) warnAboutMistakes(t *template, name string, line int, given giv
 		switch {
 		case t.uses(param.name):
 		case t.reserves() && !reads && !given.confirm:
-			p.warnOfLoss(line, "operation %s has no confirm, and nothing uses its parameter %s: add the confirm, or remove the parameter",
-				name, param.name)
+			p.disable(line, "operation %s has no confirm, and nothing uses its parameter %s: "+
+				"add the confirm, or write confirm: [] if you mean that", name, param.name)
 		default:
 			p.warn(line, "nothing uses the parameter %s of operation %s: add it to the args of a statement, or remove it", param.name, name)
 		}
 	}
-	switch {
-	case !reads || !slices.ContainsFunc(t.allStatements, p.writes):
-	case slices.ContainsFunc(t.Locks, func(l wire.DeclaredLock) bool { return l.Mode == wire.Update }):
+	if t.locksForReading() && slices.ContainsFunc(t.allStatements, p.writes) &&
+		slices.ContainsFunc(t.Locks, func(l wire.DeclaredLock) bool { return l.Mode == wire.Update }) {
 		// The mode's name suggests that it suits an UPDATE statement.
-		p.warnOfLoss(line, "operation %s writes under the mode update, which does not wait for the key's readers: "+
+		p.disable(line, "operation %s writes under the mode update, which does not wait for the key's readers: "+
 			"use exclusive, and keep update for the read before a write", name)
-	default:
-		p.warnOfLoss(line, "operation %s writes, but all its keys are shared, so it counts as a read, which a savepoint's rollback "+
-			"may leave in place: add an exclusive key for what it writes", name)
 	}
 	if !t.reserves() {
 		return
 	}
 	// A row that names its transaction is usually pending, and waits for a confirm.
 	if !given.confirm && t.uses(transactionArgument) && slices.ContainsFunc(t.statements, p.writes) {
-		p.warnOfLoss(line, "operation %s has no confirm, so what reserve writes stays as it is after a commit: "+
+		p.disable(line, "operation %s has no confirm, so what reserve writes stays as it is after a commit: "+
 			"add one, or write confirm: [] if you mean that", name)
 	}
 	const addCancel = "stays after an abort: add one, or write cancel: [] if you mean that"
-	const noReserve = "operation %s has a cancel but no reserve, so an abort changes the database: " +
-		"add one, or write reserve: [] if you mean that"
 	switch {
-	case !given.reserve && slices.ContainsFunc(t.definition.Cancel, p.writes):
-		p.disable(t, line, noReserve, name)
 	case !given.reserve && len(t.definition.Cancel) > 0:
-		p.warnOfLoss(line, noReserve, name)
+		p.disable(line, "operation %s has a cancel but no reserve, so an abort changes the database: "+
+			"add one, or write reserve: [] if you mean that", name)
 	case given.cancel:
 	case slices.ContainsFunc(t.statements, p.writes):
-		p.disable(t, line, "operation %s has no cancel, so what reserve writes "+addCancel, name)
+		p.disable(line, "operation %s has no cancel, so what reserve writes "+addCancel, name)
 	case !reads && slices.ContainsFunc(t.statements, p.dialect.callsRoutine):
-		p.warnOfLoss(line, "operation %s has no cancel, so whatever the function in reserve writes "+addCancel, name)
+		p.disable(line, "operation %s has no cancel, so whatever the function in reserve writes "+addCancel, name)
 	}
 }
 
-// warnOfLoss warns about a mistake that can lose data. The coordinator reports an operation's first such
-// warning as a finding.
-func (p *parser) warnOfLoss(line int, format string, args ...any) {
-	p.warn(line, format, args...)
-	p.risk = cmp.Or(p.risk, fmt.Sprintf("line %d: %s", line, fmt.Sprintf(format, args...)))
-}
-
-// disable warns about a mistake with which every abort leaves wrong data, and keeps the operation from taking new work.
+// disable warns about a mistake that can lose data, and keeps the operation that is being read from taking new work.
 // The file still loads, because the agent must confirm and cancel the reservations that exist.
-func (p *parser) disable(t *template, line int, format string, args ...any) {
+func (p *parser) disable(line int, format string, args ...any) {
 	p.warn(line, format, args...)
-	t.missingPhase = fmt.Sprintf("line %d: %s", line, fmt.Sprintf(format, args...))
+	p.mistake = cmp.Or(p.mistake, fmt.Sprintf("line %d: %s", line, fmt.Sprintf(format, args...)))
 }
 
 func (p *parser) writes(s templateStatement) bool { return writingClause.Match(p.dialect.code(s.SQL)) }
@@ -93,8 +80,11 @@ func (d Dialect) callsRoutine(s templateStatement) bool {
 	return match != nil && !builtIn.Match(match[1])
 }
 
-// onlyReads reports whether the operation is meant to read, because all of its keys are locked for reading.
-func (t *template) onlyReads() bool {
+// onlyReads reports whether the operation is meant to read: all of its keys are locked for reading, and it is not known to write.
+func (t *template) onlyReads() bool { return t.locksForReading() && !t.writes }
+
+// locksForReading reports whether all of the operation's keys are locked for reading.
+func (t *template) locksForReading() bool {
 	return len(t.Locks) > 0 && !slices.ContainsFunc(t.Locks, func(l wire.DeclaredLock) bool { return !isForReading(l) })
 }
 
@@ -107,32 +97,21 @@ func (t *template) uses(param string) bool {
 		slices.ContainsFunc(t.Locks, func(l wire.DeclaredLock) bool { return strings.Contains(l.Key, "{"+param+"}") })
 }
 
-// risks returns the warning of each operation that runs, although it can lose data.
-func (f operationsFile) risks() map[string]string {
-	risks := map[string]string{}
-	for name, t := range f {
-		if t.risk != "" && t.missingPhase == "" {
-			risks[name] = t.risk
-		}
+// whyUnsafe returns the mistake with which the operation could lose data, or "".
+func (t *template) whyUnsafe() string {
+	if rounding := t.rounding.Load(); rounding != nil {
+		return cmp.Or(t.mistake, *rounding)
 	}
-	return risks
+	return t.mistake
 }
 
-// missingPhases returns the warning of each operation that is disabled because it lacks its reserve or its cancel.
-func (f operationsFile) missingPhases() map[string]string {
-	warnings := map[string]string{}
+// unsafeOperations returns the mistake of each operation that is disabled because it could lose data.
+func (f operationsFile) unsafeOperations() map[string]string {
+	mistakes := map[string]string{}
 	for name, t := range f {
-		if t.missingPhase != "" {
-			warnings[name] = t.missingPhase
+		if mistake := t.whyUnsafe(); mistake != "" {
+			mistakes[name] = mistake
 		}
 	}
-	return warnings
-}
-
-// unsafeOperations returns the warning of each operation that can lose data.
-func (c *Catalog) unsafeOperations() map[string]string {
-	if c == nil {
-		return nil
-	}
-	return c.versions.Load().current.risks()
+	return mistakes
 }

@@ -15,8 +15,10 @@ func TestForgottenPartsAreWarnedAbout(t *testing.T) {
 		{`params: {n: integer}, locks: ["k/{n}"], statements: [{sql: SELECT 1}]`, "", false},
 		{`params: {n: integer}, reserve: [{sql: SELECT 1}]`, "has no confirm", true},
 		{`params: {n: integer}, reserve: [{sql: SELECT 1}], confirm: []`, "nothing uses the parameter n", false},
-		{`params: {n: number}, statements: [{sql: SELECT $1, args: [n]}]`, "without a scale", true},
-		{`reserve: [{sql: DELETE FROM t}]`, "has no cancel", false}, // it does not run
+		{`params: {n: number}, statements: [{sql: SELECT pay($1), args: [n]}]`, "without a scale", true},
+		{`statements: [{sql: DELETE FROM t, expect: }]`, "expect is empty", true},
+		{`locks: [{key: k, mode: shared}], writes: true, reserve: [{sql: SELECT hold(1)}]`, "the function in reserve", true},
+		{`reserve: [{sql: DELETE FROM t}]`, "has no cancel", true},
 		{`reserve: [{sql: "SELECT set_config('role', 'a', true)"}], cancel: [{sql: SELECT 1}]`, "lacks the set_config('role'", true},
 		{`reserve: [{sql: "SELECT set_config(lower('A.b'), '', true)"}], confirm: [{sql: SELECT 1}]`, "lacks the set_config of", true},
 		{`reserve: [{sql: "SELECT set_config('A.b', '', true)"}], confirm: [{sql: "SELECT set_config('a.B', '', true)"}]`, "", false},
@@ -24,7 +26,7 @@ func TestForgottenPartsAreWarnedAbout(t *testing.T) {
 		{`reserve: [{sql: INSERT INTO t VALUES ($1), args: [assent.transaction]}], cancel: []`, "has no confirm", true},
 		{`reserve: [{sql: INSERT INTO t VALUES ($1), args: [assent.transaction]}], cancel: [], confirm: []`, "", false},
 		{`reserve: [{sql: DELETE FROM t}], cancel: []`, "", false},
-		{`cancel: [{sql: DELETE FROM t}]`, "no reserve", false}, // likewise
+		{`cancel: [{sql: DELETE FROM t}]`, "no reserve", true},
 		{`cancel: [{sql: SELECT release(1)}]`, "no reserve", true},
 		{`reserve: [], cancel: [{sql: DELETE FROM t}]`, "", false},
 		{`reserve: [{sql: SELECT hold(1)}]`, "the function in reserve", true},
@@ -40,14 +42,14 @@ func TestForgottenPartsAreWarnedAbout(t *testing.T) {
 		{`locks: [{key: k, mode: update}], statements: [{sql: UPDATE t SET n = 1}]`, "writes under the mode update", true},
 		{`locks: [{key: k, mode: update}], confirm: [{sql: UPDATE t SET n = 1}]`, "writes under the mode update", true},
 		{`locks: [{key: k, mode: update}, t], statements: [{sql: UPDATE t SET n = 1}]`, "", false},
-		{`locks: [{key: k, mode: shared}], statements: [{sql: INSERT INTO t VALUES (1)}]`, "writes, but all its keys are shared", true},
-		{`locks: [{key: k, mode: shared}], confirm: [{sql: DELETE FROM t}]`, "writes, but all its keys are shared", true},
+		{`locks: [{key: k, mode: shared}], statements: [{sql: INSERT INTO t VALUES (1)}]`, "", false},
+		{`locks: [{key: k, mode: shared}], confirm: [{sql: DELETE FROM t}]`, "", false},
 		{`locks: [{key: k, mode: shared}], statements: [{sql: SELECT n FROM t FOR UPDATE}]`, "", false},
 		{`locks: [{key: k, mode: shared}, t], statements: [{sql: INSERT INTO t VALUES (1)}]`, "", false},
 		{`reserve: [{sql: SELECT sum(n) FROM t}, {sql: SELECT pg_advisory_xact_lock(1)}]`, "", false},
 	} {
 		file, warnings, err := parseFile([]byte("operations: {a: {"+c.operation+"}, b: {statements: [{sql: SELECT 1}]}}"), PostgreSQL)
-		got, risks := strings.Join(warnings, "\n"), file.risks()
+		got, risks := strings.Join(warnings, "\n"), file.unsafeOperations()
 		if err != nil || (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
 			t.Errorf("%s: warnings %q, error %v; want %q", c.operation, got, err, c.want)
 		}
@@ -57,15 +59,15 @@ func TestForgottenPartsAreWarnedAbout(t *testing.T) {
 	}
 }
 
-func TestOnlyACertainlyMissingPhaseDisablesItsOperation(t *testing.T) {
+func TestMissingPhaseDisablesItsOperation(t *testing.T) {
 	for phases, want := range map[string]string{
 		`reserve: [{sql: UPDATE t SET n = 1}]`:                           "a has no cancel",
 		`reserve: [{sql: DELETE FROM t}], confirm: [{sql: SELECT 1}]`:    "a has no cancel",
 		`cancel: [{sql: DELETE FROM t}]`:                                 "a has a cancel but no reserve",
 		`reserve: [{sql: DELETE FROM t}], cancel: []`:                    "",
 		`reserve: [], cancel: [{sql: DELETE FROM t}]`:                    "",
-		`reserve: [{sql: SELECT hold(1)}]`:                               "",
-		`cancel: [{sql: SELECT release(1)}]`:                             "",
+		`reserve: [{sql: SELECT hold(1)}]`:                               "a has no cancel",
+		`cancel: [{sql: SELECT release(1)}]`:                             "a has a cancel but no reserve",
 		`reserve: [{sql: SELECT n FROM t WHERE (id = 1) FOR UPDATE}]`:    "",
 		`reserve: [{sql: "SELECT '(delete me)', replace(s, 1) FROM t"}]`: "",
 		`confirm: [{sql: DELETE FROM t}]`:                                "",

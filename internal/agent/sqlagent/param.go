@@ -19,6 +19,9 @@ type param struct {
 	declare.Bounded
 	name     string
 	fallback json.RawMessage // the argument for an optional parameter that is absent or null
+
+	line       int
+	lacksScale bool // it is a number with any decimal places; see rounding.go
 }
 
 // argument checks a member of a payload, which is nil if it is absent, and returns what the database gets for it.
@@ -49,7 +52,7 @@ func (p *parser) param(entry yamlfile.Entry) (param, error) {
 		MaxLength yaml.Node `yaml:"max_length"`
 		Default   yaml.Node `yaml:"default"`
 	}
-	out := param{name: entry.Key.Value}
+	out := param{name: entry.Key.Value, line: entry.Key.Line}
 	if entry.Value.Kind != yaml.MappingNode {
 		fields.Type = entry.Value.Value
 	} else if err := yamlfile.DecodePart(entry.Value, fmt.Sprintf("parameter %.64q", out.name), &fields); err != nil {
@@ -73,10 +76,7 @@ func (p *parser) param(entry yamlfile.Entry) (param, error) {
 			return out, fmt.Errorf("line %d: parameter %.64q: %w", bound.node.Line, out.name, err)
 		}
 	}
-	if out.Name == "number" && fields.Scale.IsZero() {
-		p.warnOfLoss(entry.Key.Line, "parameter %.64q is a number without a scale, so the database may round it: "+
-			"use integer, or its column's decimal places as in {type: number, scale: 2}", out.name)
-	}
+	out.lacksScale = out.Name == "number" && fields.Scale.IsZero()
 	if fields.Default.IsZero() {
 		return out, nil
 	}

@@ -57,7 +57,6 @@ func TestMistakesNameLineAndCause(t *testing.T) {
 		"params: {n: {type: integer, default: 1}}\nlocks: ['{n}']": `line 5: .*"n" is optional`,
 		"confirm: [{sql: SELECT 1}]":                               "line 4: operation a has statements in line 3",
 		"locks: [{key: a, mode: commute}]":                         "line 4: commute needs an operation with reserve",
-		"params: {n: number}":                                      `warning: line 4: parameter "n" is a number without a scale`,
 		"params: {ids: integer[]}":                                 "line 4: a value contains braces or brackets",
 		"params:\n  a: integer\n  a: string":                       `line 6: "a" is already declared in line 5`,
 		"params:\n  <<: {a: integer}\n  <<: {b: integer}":          `line 6: "<<" is already used in line 5`,

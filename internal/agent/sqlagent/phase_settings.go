@@ -55,7 +55,7 @@ func (p *parser) warnAboutSettings(t *template, operation string) {
 			if name != "" {
 				call = "set_config('" + name + "', …)"
 			}
-			p.warnOfLoss(statements[0].line, "the %[1]s of %[2]s lacks the %[3]s of its reserve, so it may change other rows: "+
+			p.disable(statements[0].line, "the %[1]s of %[2]s lacks the %[3]s of its reserve, so it may change other rows: "+
 				"repeat that call at the start of %[1]s, which has its own transaction", key, operation, call)
 		}
 	}

@@ -7,7 +7,6 @@ func Problems(c *Catalog, e *Expiry) problem.Listed {
 	holds := e.problems()
 	return problem.Listed{
 		DisabledOperations: c.disabledOperations(),
-		UnsafeOperations:   c.unsafeOperations(),
 		ExposedOperations:  c.exposedOperations(),
 		Incidents:          c.listedIncidents(),
 		OverdueHolds:       holds.overdue,

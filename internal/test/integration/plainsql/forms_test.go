@@ -87,10 +87,10 @@ func (f form) operation(c *sqlCase) object {
 	}
 	return declared(map[form]object{
 		asStatements:       {"statements": statements},
-		asReserve:          {"reserve": statements, "cancel": []object{}},
+		asReserve:          {"reserve": statements, "confirm": []object{}, "cancel": []object{}},
 		asConfirm:          {"confirm": statements, "rehearse": false},
 		asRehearsedConfirm: {"confirm": statements, "rehearse": true},
-		asCancel:           {"reserve": []object{}, "cancel": statements, "rehearse": false},
+		asCancel:           {"reserve": []object{}, "confirm": []object{}, "cancel": statements, "rehearse": false},
 	}[f], params)
 }
 

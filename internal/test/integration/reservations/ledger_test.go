@@ -302,8 +302,9 @@ func sequenceValuesStayInTheirBranch(_ *testing.T, d *database) {
     reserve:
       - {sql: "INSERT INTO orders VALUES (NEXTVAL(ids))"}
       - {sql: "SELECT 1 FROM orders WHERE id = LASTVAL(ids)", expect: {rows: 1}}
+    confirm: []
     cancel: []
-  pay: {params: *padded, reserve: [{sql: "INSERT INTO payment VALUES (LASTVAL(ids))"}], cancel: []}
+  pay: {params: *padded, reserve: [{sql: "INSERT INTO payment VALUES (LASTVAL(ids))"}], confirm: [], cancel: []}
 `)
 	const order, pay = `{"op":"order"}`, `{"op":"pay"}`
 	for _, payload := range []string{order, pay, alone(order), alone(pay)} {

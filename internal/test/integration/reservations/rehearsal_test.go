@@ -163,17 +163,20 @@ const tenants = bank + `
   read_as_guest:
     locks: [acme/wallet]
     reserve: [{sql: "SELECT set_config('role', 'pg_monitor', true)"}]
-    confirm: [{sql: "UPDATE acme.wallet SET balance = balance"}]
+    confirm: [` + computedSetting + `{sql: "UPDATE acme.wallet SET balance = balance"}]
 `
+
+// computedSetting keeps the agent from noticing that a confirm lacks a setting, which would disable the operation.
+const computedSetting = `{sql: "SELECT set_config('app.' || 'other', '', true)"}, `
 
 func phasesRunUnderTheirOwnSettings(_ *testing.T, d *database) {
 	d.exec("CREATE TABLE wallet (balance int CHECK (balance < 50))", "CREATE SCHEMA acme", "CREATE TABLE acme.wallet AS SELECT 0 AS balance")
-	careless, careful := fmt.Sprintf(tenants, ""), fmt.Sprintf(tenants, "*enter, ")
+	careless, careful := fmt.Sprintf(tenants, computedSetting), fmt.Sprintf(tenants, "*enter, ")
 	const pay, payMuch = `{"op":"pay","tenant":"acme","amount":5}`, `{"op":"pay","tenant":"acme","amount":60}`
 	const unused = "problem: .*parameter padding"
-	d.expectReport(careless, "problem: .*confirm of pay lacks the set_config\\('search_path'", unused, "problem: .*confirm of read_as_guest lacks",
+	d.expectReport(fmt.Sprintf(tenants, ""), "problem: .*confirm of pay lacks the set_config\\('search_path'", unused,
 		"problem: .*pay: the example fails in confirm")
-	d.expectReport(careful, unused, "problem: .*confirm of read_as_guest lacks")
+	d.expectReport(careful, unused)
 
 	d.exec("INSERT INTO wallet VALUES (0)")
 	in := d.start(careless)

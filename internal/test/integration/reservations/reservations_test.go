@@ -443,7 +443,7 @@ func deferredConstraints(_ *testing.T, d *database) {
 		"CREATE FUNCTION both_rows(id int) RETURNS void LANGUAGE plpgsql AS $$ BEGIN INSERT INTO card VALUES (id); INSERT INTO account VALUES (id, 0, 0); END $$")
 	in := d.start(bank + `
   card: {params: {id: integer}, reserve: [{sql: "INSERT INTO card VALUES ($1)", args: id}], cancel: []}
-  both: {params: {id: integer}, reserve: [{sql: "SELECT both_rows($1)", args: id}]}
+  both: {params: {id: integer}, reserve: [{sql: "SELECT both_rows($1)", args: id}], cancel: []}
   open: {params: {id: integer}, reserve: [{sql: "INSERT INTO account VALUES ($1, 0, 0)", args: id}], cancel: []}
 `)
 	var last atomic.Int64
