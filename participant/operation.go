@@ -26,7 +26,8 @@ type Operation struct {
 	// Locks must cover everything that the operation reads or writes. An operation without Locks locks the
 	// whole service.
 	Locks []LockTemplate
-	// ReadOnly declares that Prepare writes nothing. A branch with only such operations votes read_only.
+	// ReadOnly declares that Prepare writes nothing. A branch with only such operations votes read_only. Any other
+	// operation counts as a write for the client's savepoints, even if all its keys are shared.
 	ReadOnly bool
 
 	// Prepare does the work and returns its result, a JSON value or nil. With the dialects SQLite, PostgreSQL and
@@ -103,7 +104,9 @@ func (d dispatcher) declarations() map[string]Declaration {
 	}
 	declared := make(map[string]Declaration, len(d.operations))
 	for name, op := range d.operations { // in any order: the result is a map
-		declared[name] = Declaration{Params: maps.Clone(op.Params), Locks: slices.Clone(op.Locks)}
+		// Any other lock already shows that the operation is no read.
+		allShared := len(op.Locks) > 0 && !slices.ContainsFunc(op.Locks, func(l LockTemplate) bool { return l.Mode != "shared" })
+		declared[name] = Declaration{Params: maps.Clone(op.Params), Locks: slices.Clone(op.Locks), Writes: allShared && !op.ReadOnly}
 	}
 	return declared
 }

@@ -131,3 +131,14 @@ func TestBadOperationsAreRejected(t *testing.T) {
 		}
 	}
 }
+
+func TestWriteUnderSharedKeysIsDeclared(t *testing.T) {
+	shared, end := []participant.LockTemplate{{Key: "log", Mode: "shared"}}, func(context.Context, *sql.Tx, participant.Request) error { return nil }
+	declared := start(t, openLedger(t, ledgerFile(t)), withOperations(map[string]participant.Operation{
+		"append": {Locks: shared, Prepare: noWork, Commit: end, Rollback: end},
+		"count":  {Locks: shared, Prepare: noWork, ReadOnly: true},
+	})).Registration("http://log.test").Operations
+	if !declared["append"].Writes || declared["count"].Writes {
+		t.Errorf("got %+v, want only append to write", declared)
+	}
+}

@@ -74,6 +74,9 @@ type Declaration struct {
 	Params map[string]string `json:"params,omitempty"`
 	// Locks are the locks to take. If Locks is empty, the operation locks its whole service.
 	Locks []LockTemplate `json:"locks,omitempty"`
+	// Writes declares that the operation writes although all its keys are shared. Otherwise such an operation counts as a
+	// read, which a client may leave in place when it rolls back to a savepoint.
+	Writes bool `json:"writes,omitempty"`
 }
 
 // LockTemplate describes a lock whose key depends on parameters.

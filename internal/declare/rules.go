@@ -24,6 +24,7 @@ type Derived struct {
 	// if there are none. Otherwise the usual rules apply as well.
 	Declared bool
 	Locks    []wire.DeclaredLock
+	Writes   bool // some version declares that the operation writes
 }
 
 var wholeService = wire.DeclaredLock{Key: wire.WholeService}
@@ -52,7 +53,7 @@ func (r *Rules) Derive(action string, payload []byte) (Derived, *reason.Error) {
 				return Derived{Locks: []wire.DeclaredLock{wholeService}}, nil
 			}
 		}
-		return Derived{Locks: impliedLocks(all, members, repeated != nil)}, nil
+		return Derived{Locks: impliedLocks(all, members, repeated != nil), Writes: slices.ContainsFunc(all, (*Set).impliesWrite)}, nil
 	}
 	var out Derived
 	var fitting *Set         // the first that the request fits
@@ -64,6 +65,7 @@ func (r *Rules) Derive(action string, payload []byte) (Derived, *reason.Error) {
 			uncovered = append(uncovered, s)
 			continue
 		}
+		out.Writes = out.Writes || d.source.Writes
 		locks, err := d.appendLocks(out.Locks, members, isAction, allParams)
 		if repeated != nil {
 			err = fmt.Errorf("the payload %w", repeated)
@@ -118,6 +120,14 @@ func impliedLocks(versions []*Set, members Payload, ambiguous bool) (locks []wir
 		}
 	}
 	return locks
+}
+
+// impliesWrite reports whether the set has a single operation, which writes. A payload without "op" may run that one.
+func (s *Set) impliesWrite() bool {
+	for _, d := range s.operations { // order does not matter: only a single one counts
+		return len(s.operations) == 1 && d.source.Writes
+	}
+	return false
 }
 
 // nameOf returns the name of the action or operation of a payload that Derive has accepted, and the payload's members.

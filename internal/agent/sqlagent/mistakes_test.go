@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"strings"
 	"testing"
+
+	"github.com/assent-tx/assent/participant"
 )
 
 func TestForgottenPartsAreWarnedAbout(t *testing.T) {
@@ -100,6 +102,19 @@ func TestMisusedRehearseIsRejectedWithItsLine(t *testing.T) {
 		_, _, err := parseFile([]byte("operations:\n a: {"+fields+"}"), PostgreSQL)
 		if err == nil || !strings.HasPrefix(err.Error(), "line 2: rehearse ") {
 			t.Errorf("%s: error = %v", fields, err)
+		}
+	}
+}
+
+func TestWriteUnderSharedKeysIsDeclared(t *testing.T) {
+	for operation, want := range map[string]bool{
+		`statements: [{sql: INSERT INTO t VALUES (1)}]`:       true,
+		`statements: [{sql: SELECT append(1)}], writes: true`: true,
+		`statements: [{sql: SELECT balance(1)}]`:              false,
+	} {
+		c := newTestCatalog(t, "operations: {a: {locks: [{key: k, mode: shared}], "+operation+"}}", false)
+		if got := c.Declare(participant.Registration{}).Operations["a"].Writes; got != want || len(c.disabledOperations()) > 0 {
+			t.Errorf("%s: writes = %t, want %t; the disabled operations are %q", operation, got, want, c.disabledOperations())
 		}
 	}
 }

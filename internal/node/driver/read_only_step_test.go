@@ -11,11 +11,14 @@ func TestStepIsReadOnlyIfEveryOperationRunsNowUnderSharedKeys(t *testing.T) {
 	key := func(mode wire.LockMode) []wire.DeclaredLock { return []wire.DeclaredLock{{Key: "k", Mode: mode}} }
 	declared := &wire.ServiceSpec{Operations: map[string]wire.Declaration{
 		"balance": {Locks: key(wire.Shared)}, "peek": {Locks: key(wire.Update)}, "debit": {Locks: key(wire.Exclusive)}, "log": {},
+		"append": {Locks: key(wire.Shared), Writes: true},
 	}}
+	single := wire.Declarations{Operations: map[string]wire.Declaration{"append": declared.Operations["append"]}}
 	reg := &registry{}
 	for _, v := range []*txn.Service{
 		{Name: "bank", Version: 1, Operations: encodeDeclarations(declared.Declarations())},
 		{Name: "plain", Actions: []txn.ServiceAction{{Name: "book", DoURL: "x", UndoURL: "x"}, {Name: "mail", DoURL: "x"}}},
+		{Name: "journal", Version: 1, Operations: encodeDeclarations(single)},
 		{Name: "isolated", Isolated: true},
 	} {
 		e := entryOf(v)
@@ -29,6 +32,8 @@ func TestStepIsReadOnlyIfEveryOperationRunsNowUnderSharedKeys(t *testing.T) {
 	shared, exclusive := key(wire.Shared)[0], key(wire.Exclusive)[0]
 	deferred, action, message := now("bank", "balance"), now("plain", "", shared), now("plain", "")
 	deferred.Now, action.Action, message.Now, message.Action = false, "book", false, "mail"
+	nameless := now("journal", "", shared)
+	nameless.Payload = []byte(`{}`)
 	step := func(ops ...wire.StepOperation) *wire.Step { return &wire.Step{Number: 1, Operations: ops} }
 	locking := func(l wire.DeclaredLock, op wire.StepOperation) *wire.Step {
 		s := step(op)
@@ -44,6 +49,8 @@ func TestStepIsReadOnlyIfEveryOperationRunsNowUnderSharedKeys(t *testing.T) {
 		"a shared key of the step":          {locking(shared, now("plain", "")), true},
 		"two reads":                         {step(now("bank", "balance"), now("plain", "", shared)), true},
 		"an exclusive key of the step":      {locking(exclusive, now("plain", "", shared)), false},
+		"a write under a shared key":        {step(now("bank", "append"), now("bank", "balance")), false},
+		"that write, without its name":      {step(nameless), false},
 		"the mode update":                   {step(now("bank", "peek")), false},
 		"a declared write, named as a read": {step(now("bank", "debit", shared)), false},
 		"a read and a write":                {step(now("bank", "balance"), now("bank", "debit")), false},

@@ -61,7 +61,7 @@ func addDeclarations(s *wire.ServiceSpec, b *rest.PutServiceBody) (err error) {
 }
 
 func declaration(b rest.Declaration, at string) (wire.Declaration, error) {
-	d := wire.Declaration{Params: b.Params}
+	d := wire.Declaration{Params: b.Params, Writes: b.Writes}
 	for i, l := range b.Locks {
 		mode, err := parseTemplateMode(l.Mode)
 		if err != nil {
@@ -102,7 +102,7 @@ func templatesProto(list []wire.DeclaredLock) (out []*assentv1.Lock) {
 func declarationsJSON(m map[string]wire.Declaration) map[string]rest.Declaration {
 	out := make(map[string]rest.Declaration, len(m))
 	for name, d := range m {
-		out[name] = rest.Declaration{Params: d.Params, Locks: templatesJSON(d.Locks)}
+		out[name] = rest.Declaration{Params: d.Params, Locks: templatesJSON(d.Locks), Writes: d.Writes}
 	}
 	return out
 }

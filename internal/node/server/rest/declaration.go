@@ -9,6 +9,7 @@ import (
 type Declaration struct {
 	Params map[string]string `json:"params,omitempty"`
 	Locks  []LockTemplate    `json:"locks,omitempty"`
+	Writes bool              `json:"writes,omitzero"`
 }
 
 // LockTemplate is a lock whose key may contain {parameter}.
