@@ -138,7 +138,7 @@ func (s *Shard) awaitedService(id txnid.ID, w *newWork) string {
 		case s.isUnreachable(l.Service):
 			return l.Service
 		case !s.isSuspect(p):
-		case s.admitsTest(p, timedOut):
+		case timedOut && s.admitsTest(p, w), s.isUntested(p):
 			w.tests, w.lastChance, w.waited = p, timedOut, true
 		default:
 			return l.Service
@@ -361,7 +361,7 @@ func (s *Shard) advanceLine(l *line) {
 		l.dueUs = s.now.MonoUs + probeUs
 	case s.isSuspect(p):
 		s.probeSuspect(l.service, p)
-		if s.admitsTest(p, false) {
+		if s.isUntested(p) {
 			s.resubmit(l.first())
 		}
 		l.dueUs = s.now.MonoUs + probeUs

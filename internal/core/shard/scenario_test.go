@@ -471,7 +471,7 @@ func (s *scenario) submit(t *testing.T, d *datadriven.TestData, id txnid.ID, tok
 	ev := &Submit{Token: token, ID: id, Wait: WaitDecided}
 	s.parse(t, d, 1, &b, ev)
 	if ev.Demand.AwaitsServices {
-		ev.Demand.TimeoutMs = b.TimeoutMs
+		ev.Demand.TimeoutMs, ev.Locks = b.TimeoutMs, b.Locks
 		for _, v := range b.Branches {
 			l := Lane{Service: v.Service}
 			if v.Action != nil {

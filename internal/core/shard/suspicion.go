@@ -2,8 +2,12 @@ package shard
 
 import (
 	"cmp"
+	"maps"
+	"slices"
 
 	"github.com/assent-tx/assent/internal/core/flow"
+	"github.com/assent-tx/assent/internal/core/lock"
+	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
@@ -26,11 +30,13 @@ const (
 	// A service is not suspect for partlyFailingUs after a sign that only some of its calls fail. The time covers the
 	// longest attempt and its backoff. See TestFailedPartitionSparesTheOtherCustomers.
 	partlyFailingUs = 60_000_000
-	// A test holds keys for as long as a call takes to fail. The pause until the next test is testPause times as long, up
-	// to maxTestIntervalUs, for each shard. See TestSickServiceLeavesTheKeysOfHealthyServicesFree.
-	testPause         = 10
-	maxTestIntervalUs = 10_000_000
-	// untestedUs is how long a test that is due waits for a submission to time out. It exceeds the default timeout.
+	// A test holds keys for as long as a call takes to fail. Its keys then rest for keyRest times as long, up to maxKeyRestUs,
+	// for each shard. See TestSickServiceLeavesTheKeysOfHealthyServicesFree. Tests with other keys may follow after probeUs
+	// for each shard, while at most maxRestingKeys rest. See TestBusyCustomersFailuresDoNotUseUpTheTests.
+	keyRest        = 10
+	maxKeyRestUs   = 10_000_000
+	maxRestingKeys = 1024
+	// untestedUs is how long a test waits for a submission to time out, once no key rests. It exceeds the default timeout.
 	// See TestOneCustomersFailuresInAQuietHourSpareTheNext.
 	untestedUs = 15_000_000
 	// testResultUs is how long other submissions that time out wait for the result of a test.
@@ -49,9 +55,12 @@ type suspicion struct {
 	// unfinished is true if a call of a decided transaction has failed.
 	unfinished bool
 
-	failureUs            int64 // the longest time that a call took to fail
-	testedUs, nextTestUs int64
-	askedShards          uint32 // how many times another shard was asked for its latest success
+	failureUs int64 // the longest time that a call took to fail
+	testedUs  int64 // when the latest test began
+	// resting has the keys of recent tests, and until when no test may take each. restedUs is the latest of those times.
+	resting     map[string]int64
+	restedUs    int64
+	askedShards uint32 // how many times another shard was asked for its latest success
 }
 
 func (p *participant) evidence() *suspicion {
@@ -150,23 +159,49 @@ func (s *Shard) countFailure(r *run, i int, mayWitness bool) {
 	}
 }
 
-// admitsTest reports whether a submission may begin now, to test a suspect service.
-//
-// A submission whose wait has timed out has nothing to lose. It gets one attempt (run.lastChance), so that it holds its
-// keys only briefly. But timeouts may be long, or clients may give up first. So after untestedUs, any submission will do.
-// That submission keeps its full timeout, because it might have outlasted the outage.
-func (s *Shard) admitsTest(p *participant, timedOut bool) bool {
-	dueUs := max(p.evidence().nextTestUs, p.suspectFromUs())
-	if !timedOut {
-		dueUs += untestedUs
+// admitsTest reports whether a submission whose wait has timed out may begin, to test a suspect service. Such a submission
+// has nothing to lose. It gets one attempt (run.lastChance), so that it holds its keys only briefly.
+func (s *Shard) admitsTest(p *participant, w *newWork) bool {
+	e, nowUs := p.evidence(), s.now.MonoUs
+	if nowUs >= e.restedUs {
+		return true
 	}
-	return s.now.MonoUs >= dueUs
+	return nowUs >= e.testedUs+probeUs*int64(s.cfg.Shards) && len(e.resting) <= maxRestingKeys &&
+		!slices.ContainsFunc(w.exclusiveKeys(), func(key string) bool { return nowUs < e.resting[key] })
 }
 
-func (s *Shard) startTest(p *participant) {
-	e := p.evidence()
-	e.testedUs = s.now.MonoUs
-	e.nextTestUs = e.testedUs + min(max(testPause*e.failureUs, probeUs), maxTestIntervalUs)*int64(s.cfg.Shards)
+// isUntested reports whether any submission may begin, to test a suspect service. Timeouts may be long, or clients may give
+// up first. The submission keeps its full timeout, because it might have outlasted the outage.
+func (s *Shard) isUntested(p *participant) bool {
+	return s.now.MonoUs >= max(p.evidence().restedUs, p.suspectFromUs())+untestedUs
+}
+
+func (s *Shard) startTest(p *participant, w *newWork) {
+	e, nowUs := p.evidence(), s.now.MonoUs
+	e.testedUs, e.restedUs = nowUs, nowUs+min(max(keyRest*e.failureUs, probeUs), maxKeyRestUs)*int64(s.cfg.Shards)
+	if e.resting == nil {
+		e.resting = map[string]int64{}
+	}
+	maps.DeleteFunc(e.resting, func(_ string, untilUs int64) bool { return untilUs <= nowUs })
+	for _, key := range w.exclusiveKeys() {
+		e.resting[key] = e.restedUs
+	}
+}
+
+// exclusiveKeys returns the keys for which transactions like this one would queue. Work without such keys may queue inside
+// its services instead, so all of it shares the empty key.
+func (w *newWork) exclusiveKeys() (keys []string) {
+	for _, part := range append([]txn.LockPart{{Needs: w.locks}}, w.Foreign...) {
+		for _, n := range part.Needs {
+			if !lock.Compatible(n.Mode, n.Mode) {
+				keys = append(keys, n.Key)
+			}
+		}
+	}
+	if len(keys) == 0 {
+		return []string{""}
+	}
+	return keys
 }
 
 // awaitsTestResult reports whether a test of a suspect service has just begun.

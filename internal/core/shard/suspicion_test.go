@@ -51,8 +51,15 @@ func TestSubmissionThatTimesOutTestsASuspectServiceOnce(t *testing.T) {
 	p := tested()
 	p.do("answer t3 1 lost").shows("ABORT t3").lacks("t4")
 	p.do("after 1000").shows("t4 aborted (TIMEOUT: b is unreachable")
-	p.do("submit t5 a b awaits timeout=8998; after 8998").shows("t5 aborted").lacks("BEGIN") // the next test is due after 10 s
+	p.do("submit t5 a b awaits timeout=8998; after 8998").shows("t5 aborted").lacks("BEGIN") // the keys rest for 10 s
 	p.do("submit t6 a b awaits timeout=10; after 10").shows("BEGIN t6")
+}
+
+func TestSuspectServiceIsTestedSoonerWithOtherKeys(t *testing.T) {
+	const hasty = "a b awaits timeout=250"
+	p := suspectB(t, 1).do("submit t3 %s X a/k; after 250", hasty).shows("BEGIN t3")
+	p.do("submit t4 %s X a/other; after 250", hasty).shows("BEGIN t4")
+	p.do("submit t5 %s X a/k; after 250; after 250", hasty).shows("t5 aborted").lacks("BEGIN")
 }
 
 func TestSubmissionWithALongTimeoutTestsASuspectServiceWithoutRisk(t *testing.T) {

@@ -110,10 +110,10 @@ func TestOneCustomersFailuresInAQuietHourSpareTheNext(t *testing.T) {
 		quiet  float64
 		client client
 	}{
-		"soon afterwards":              {16, submits(ordersOf("healthy"))},
-		"with a long timeout":          {16, submitsWithin(10*time.Minute, ordersOf("healthy")).givingUpAfter(20 * time.Second)},
-		"later, with little patience":  {60, submits(ordersOf("healthy")).givingUpAfter(time.Second)},
-		"later, with a short timeout,": {60, submitsWithin(time.Second, ordersOf("healthy"))},
+		"soon afterwards":             {16, submits(ordersOf("healthy"))},
+		"with a long timeout":         {16, submitsWithin(10*time.Minute, ordersOf("healthy")).givingUpAfter(20 * time.Second)},
+		"later, with little patience": {60, submits(ordersOf("healthy")).givingUpAfter(time.Second)},
+		"later, with a short timeout": {60, submitsWithin(time.Second, ordersOf("healthy"))},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withSickService(t, func(t *testing.T, w *world, failure time.Duration) {
@@ -123,6 +123,15 @@ func TestOneCustomersFailuresInAQuietHourSpareTheNext(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Only one customer orders at first, and that customer goes on to place most of the orders.
+func TestBusyCustomersFailuresDoNotUseUpTheTests(t *testing.T) {
+	withSickService(t, func(t *testing.T, w *world, failure time.Duration) {
+		w.register("payments", &service{fault: servesOnly("healthy", failure)})
+		w.offer(submits(ordersOf("failed")), phase{90, 1})
+		wantNoFailures(t, w.offer(submits(ordersOf("healthy")), phase{25, 0}, phase{60, 0.1}), 0)
+	})
 }
 
 func TestProviderThatFailsAtRandomLosesNoOrder(t *testing.T) {
