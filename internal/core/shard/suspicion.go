@@ -182,7 +182,7 @@ func (s *Shard) startTest(p *participant, w *newWork) {
 	if e.resting == nil {
 		e.resting = map[string]int64{}
 	}
-	maps.DeleteFunc(e.resting, func(_ string, untilUs int64) bool { return untilUs <= nowUs })
+	maps.DeleteFunc(e.resting, func(_ string, untilUs int64) bool { return untilUs <= nowUs }) // order does not matter: each is independent
 	for _, key := range w.exclusiveKeys() {
 		e.resting[key] = e.restedUs
 	}
