@@ -27,6 +27,7 @@
     <openfeign.version>5.1.1</openfeign.version>
     <feign.version>13.20</feign.version>
     <hikari.version>7.1.0</hikari.version>
+    <httpcore.version>5.5.1</httpcore.version>
     <jackson3.version>3.3.1</jackson3.version>
     <mybatis.version>3.6.0</mybatis.version>
     <mybatis-spring.version>4.1.0</mybatis-spring.version>
@@ -108,6 +109,7 @@
         <openfeign.version>4.3.0</openfeign.version>
         <feign.version>13.5</feign.version>
         <hikari.version>6.3.3</hikari.version>
+        <httpcore.version>5.3.6</httpcore.version>
         <jackson3.version>3.0.4</jackson3.version>
         <mybatis.version>3.5.19</mybatis.version>
         <mybatis-spring.version>3.0.6</mybatis-spring.version>

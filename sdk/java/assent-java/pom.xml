@@ -17,6 +17,12 @@
       <version>${jackson3.version}</version>
     </dependency>
     <dependency>
+      <!-- Not httpclient5, to which Spring Boot would switch the application's own HTTP clients. -->
+      <groupId>org.apache.httpcomponents.core5</groupId>
+      <artifactId>httpcore5</artifactId>
+      <version>${httpcore.version}</version>
+    </dependency>
+    <dependency>
       <groupId>org.jspecify</groupId>
       <artifactId>jspecify</artifactId>
       <version>1.0.1</version>

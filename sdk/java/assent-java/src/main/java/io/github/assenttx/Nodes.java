@@ -3,11 +3,6 @@ package io.github.assenttx;
 import java.io.IOException;
 import java.lang.System.Logger.Level;
 import java.net.URI;
-import java.net.http.HttpClient;
-import java.net.http.HttpRequest;
-import java.net.http.HttpResponse;
-import java.net.http.HttpTimeoutException;
-import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -27,7 +22,7 @@ final class Nodes {
   /** How long a probe for the successor of a suspect endpoint may take, and the least time between two rounds of them. */
   private static final long SUSPECT_MILLIS = 1000;
 
-  private final HttpClient http;
+  private final Transport http;
   private final List<URI> urls;
   private final Map<URI, String> clusters = new ConcurrentHashMap<>();
   private final AtomicInteger current = new AtomicInteger();
@@ -36,7 +31,7 @@ final class Nodes {
   private String cluster = "";
   private long nextProbeNanos = System.nanoTime();
 
-  Nodes(HttpClient http, List<URI> urls) {
+  Nodes(Transport http, List<URI> urls) {
     this.http = http;
     this.urls = urls;
   }
@@ -89,7 +84,7 @@ final class Nodes {
       int other = (from + offset) % urls.size();
       URI url = urls.get(other);
       try {
-        if (send(HttpRequest.newBuilder(URI.create(url + "/readyz")), SUSPECT_MILLIS).statusCode() < 500) {
+        if (send(Transport.Request.get(url + "/readyz"), SUSPECT_MILLIS).status() < 500) {
           current.compareAndSet(from, other);
         }
       } catch (IOException | InterruptedException e) {
@@ -152,7 +147,7 @@ final class Nodes {
       });
     }
     if (!first.await(waitMillis, TimeUnit.MILLISECONDS)) {
-      throw new HttpTimeoutException("no endpoint responded");
+      throw new Transport.Failure("no endpoint responded", false, true);
     }
     try {
       all.await(GRACE_MILLIS, TimeUnit.MILLISECONDS);
@@ -180,7 +175,7 @@ final class Nodes {
     for (int i = 0; i < urls.size(); i++) {
       URI url = urls.get((first + i) % urls.size());
       try {
-        if (send(HttpRequest.newBuilder(URI.create(url + "/readyz")), PROBE_MILLIS).statusCode() == 200) {
+        if (send(Transport.Request.get(url + "/readyz"), PROBE_MILLIS).status() == 200) {
           return true;
         }
       } catch (IOException e) {
@@ -199,19 +194,16 @@ final class Nodes {
 
   /** Asks an endpoint for its cluster. The request has no token, and even its rejection has the header. */
   private String identify(URI url, long waitMillis) throws IOException, InterruptedException {
-    HttpResponse<byte[]> response = send(HttpRequest.newBuilder(URI.create(url + "/v1/cluster")), waitMillis);
-    String id = response.headers().firstValue(CLUSTER_HEADER).filter(value -> !value.isEmpty())
-        .orElseThrow(() -> new IOException("the response with status " + response.statusCode() + " is not from a coordinator"));
+    Transport.Response response = send(Transport.Request.get(url + "/v1/cluster"), waitMillis);
+    String id = response.header(CLUSTER_HEADER);
+    if (id.isEmpty()) {
+      throw new IOException("the response with status " + response.status() + " is not from a coordinator");
+    }
     clusters.put(url, id);
     return id;
   }
 
-  HttpResponse<byte[]> send(HttpRequest.Builder request, long waitMillis) throws IOException, InterruptedException {
-    HttpRequest built = request.timeout(Duration.ofMillis(waitMillis)).build();
-    try {
-      return http.send(built, info -> new BoundedBody(waitMillis));
-    } catch (RuntimeException e) { // the JDK reports some malformed responses this way, and the request may have been accepted
-      throw new IOException(e);
-    }
+  Transport.Response send(Transport.Request request, long waitMillis) throws IOException, InterruptedException {
+    return http.send(request, waitMillis);
   }
 }

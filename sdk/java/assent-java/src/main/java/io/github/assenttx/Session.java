@@ -1,14 +1,12 @@
 package io.github.assenttx;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
+
 import java.io.IOException;
 import java.lang.System.Logger.Level;
-import java.net.ConnectException;
 import java.net.URI;
-import java.net.http.HttpConnectTimeoutException;
-import java.net.http.HttpRequest;
-import java.net.http.HttpResponse;
-import java.net.http.HttpTimeoutException;
 import java.time.Duration;
+import java.util.HashMap;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
@@ -235,20 +233,21 @@ final class Session {
           return new Result(Kind.UNSENT, message);
         }
         sent = true;
-        HttpResponse<byte[]> response = nodes.send(request(url, expected, wait), wait);
-        alive = response.statusCode() < 500;
+        Transport.Response response = nodes.send(request(url, expected, wait), wait);
+        alive = response.status() < 500;
         return classify(url, expected, response);
       } catch (IOException e) {
-        if (e instanceof HttpTimeoutException) {
+        boolean timedOut = e instanceof Transport.Failure failure && failure.timedOut;
+        if (timedOut) {
           patienceMillis = Math.min(2 * patienceMillis, MAX_PATIENCE_MILLIS);
         }
-        if (e instanceof HttpTimeoutException && wait < FIRST_PATIENCE_MILLIS) {
+        if (timedOut && wait < FIRST_PATIENCE_MILLIS) {
           nodes.forget(url);
           nodes.suspect(url);
         } else {
           nodes.failed(url);
         }
-        sent &= !(e instanceof ConnectException || e instanceof HttpConnectTimeoutException);
+        sent &= e instanceof Transport.Failure failure && failure.maybeSent;
         return new Result(sent ? Kind.UNCONFIRMED : Kind.UNSENT, url + ": " + e);
       } catch (InterruptedException e) {
         nodes.suspect(url);
@@ -261,22 +260,23 @@ final class Session {
       }
     }
 
-    private HttpRequest.Builder request(URI url, String expected, long wait) {
-      HttpRequest.Builder request = HttpRequest.newBuilder(URI.create(url + path))
-          .header(Nodes.CLUSTER_HEADER, expected)
-          .header("Assent-Timeout", Math.max(10, Math.min(HOLD_MILLIS, wait * 9 / 10)) + "ms");
-      trace.forEach(request::header);
+    private Transport.Request request(URI url, String expected, long wait) {
+      Map<String, String> headers = new HashMap<>(trace);
+      headers.put(Nodes.CLUSTER_HEADER, expected);
+      headers.put("Assent-Timeout", Math.max(10, Math.min(HOLD_MILLIS, wait * 9 / 10)) + "ms");
       if (token != null) {
-        request.header("Authorization", "Bearer " + token.get());
+        headers.put("Authorization", "Bearer " + token.get());
       }
-      return body == null ? request.method(method, HttpRequest.BodyPublishers.noBody())
-          : request.header("Content-Type", "application/json").method(method, HttpRequest.BodyPublishers.ofString(body.toString()));
+      if (body != null) {
+        headers.put("Content-Type", "application/json");
+      }
+      return new Transport.Request(method, URI.create(url + path), headers, body == null ? null : body.toString().getBytes(UTF_8));
     }
 
-    private Result classify(URI url, String expected, HttpResponse<byte[]> response) {
-      int status = response.statusCode();
+    private Result classify(URI url, String expected, Transport.Response response) {
+      int status = response.status();
       Json json = parse(response.body());
-      if (status == 200 && !response.headers().firstValue(Nodes.CLUSTER_HEADER).orElse("").equals(expected)) {
+      if (status == 200 && !response.header(Nodes.CLUSTER_HEADER).equals(expected)) {
         nodes.failed(url);
         return new Result(Kind.UNCONFIRMED, url + ": the response is not from the coordinator");
       } else if (status == 200) {
@@ -324,14 +324,15 @@ final class Session {
   }
 
   /** The body of a 429 is more precise than the header, which has whole seconds. */
-  private static long requestedDelayMillis(HttpResponse<byte[]> response, Json body) {
+  private static long requestedDelayMillis(Transport.Response response, Json body) {
     for (Json detail : body.get("details").elements()) {
       String delay = detail.get("retryDelay").string();
-      if (response.statusCode() == 429 && delay.matches("[0-9]{1,6}(\\.[0-9]{1,9})?s")) {
+      if (response.status() == 429 && delay.matches("[0-9]{1,6}(\\.[0-9]{1,9})?s")) {
         return Duration.parse("PT" + delay).toMillis();
       }
     }
-    return 1000 * response.headers().firstValue("Retry-After").filter(v -> v.matches("[0-9]{1,6}")).map(Long::valueOf).orElse(0L);
+    String seconds = response.header("Retry-After");
+    return seconds.matches("[0-9]{1,6}") ? 1000 * Long.parseLong(seconds) : 0;
   }
 
   private static Json parse(byte[] body) {

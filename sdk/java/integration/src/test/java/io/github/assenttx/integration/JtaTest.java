@@ -95,7 +95,7 @@ class JtaTest {
         throw new IllegalStateException("the cluster is down");
       }
     };
-    assent = fixture.servers.coordinator.client().httpClient(http).build();
+    assent = http.install(fixture.servers.coordinator.client()).build();
   }
 
   @AfterAll
@@ -647,7 +647,7 @@ class JtaTest {
   @Test
   void probeFindsTheClusterThatHasReplacedItsOwn() throws Exception {
     InterruptingClient http = new InterruptingClient();
-    Assent client = fixture.servers.coordinator.client().httpClient(http).build();
+    Assent client = http.install(fixture.servers.coordinator.client()).build();
     jta = JtaManager.builder(() -> client).database(ORDERS, pools.get(ORDERS)).database(LEDGER, pools.get(LEDGER)).build();
     managers.add(jta);
     try (TestCoordinator lost = TestCoordinator.start()) {
@@ -665,7 +665,7 @@ class JtaTest {
     String own = fixture.servers.coordinator.url();
     try (TestCoordinator stranger = TestCoordinator.start()) {
       InterruptingClient http = new InterruptingClient();
-      Assent client = Assent.builder().endpoints(own, stranger.url()).httpClient(http).build();
+      Assent client = http.install(Assent.builder().endpoints(own, stranger.url())).build();
       jta = JtaManager.builder(() -> client).database(ORDERS, pools.get(ORDERS)).database(LEDGER, pools.get(LEDGER)).build();
       managers.add(jta);
       http.route = url -> URI.create(own + url.getRawPath());

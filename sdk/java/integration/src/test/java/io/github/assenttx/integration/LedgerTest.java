@@ -30,7 +30,6 @@ import java.net.Proxy;
 import java.net.ProxySelector;
 import java.net.SocketAddress;
 import java.net.URI;
-import java.net.http.HttpClient;
 import java.sql.SQLException;
 import java.util.ArrayList;
 import java.util.Arrays;
@@ -363,7 +362,7 @@ class LedgerTest {
     };
     Database database = context.getBean(Database.class);
     Assent observed = servers.coordinator.client().own("shop-db", database)
-        .httpClient(HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).proxy(observer).build()).build();
+        .proxy(observer).build();
     Participant killer = Participant.builder("killer", database).operation("kill", String.class, (call, payload) -> {
       Await.equal("prepared", () -> caller.get(call.transactionId()).branches().get(0).state());
       servers.killAgent();

@@ -52,7 +52,7 @@ class NamedBranchTest {
   @AutoClose
   private final HikariDataSource pool = servers.database.pool(POOL_SIZE);
   private final InterruptingClient http = new InterruptingClient();
-  private final Assent assent = servers.coordinator.client().httpClient(http).own("shop-db", Database.of(pool)).build();
+  private final Assent assent = http.install(servers.coordinator.client()).own("shop-db", Database.of(pool)).build();
   /** The last segment of the path of each POST, except heartbeats. */
   private final List<String> requests = new CopyOnWriteArrayList<>();
 

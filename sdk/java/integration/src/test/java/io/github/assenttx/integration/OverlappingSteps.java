@@ -30,7 +30,7 @@ final class OverlappingSteps {
   private final Assent assent;
 
   OverlappingSteps(Assent.Builder builder) {
-    assent = builder.httpClient(http).build();
+    assent = http.install(builder).build();
   }
 
   /** Runs a statement after the step has begun, and before its request is sent. */
