@@ -2,13 +2,13 @@
 version: 2
 updates:
   - package-ecosystem: gomod
-    directories: [/, /deploy, /examples/gorm] # the other two depend on the first, so they change with it
+    directories: [/, /deploy, /examples/gorm, /scripts/performance/restate] # the middle two depend on the first, so they change with it
     schedule: {interval: monthly}
     groups:
       go: {patterns: ["*"]}
 
   - package-ecosystem: npm
-    directories: [/sdk/typescript, /scripts/site, /internal/node/console/testdata]
+    directories: [/sdk/typescript, /scripts/site, /scripts/performance/restate, /internal/node/console/testdata]
     schedule: {interval: monthly}
     groups:
       npm: {patterns: ["*"]}

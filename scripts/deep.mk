@@ -122,8 +122,5 @@ bench: build ## the benchmarks that match BENCH, then the coordinator as a whole
 bench-sdks: ## each SDK, or one SDK, beside hand-written HTTP calls; MEMORY=100000 measures its heap
 	$(SDKTEST) -timeout 0 -v -run '^$$' -bench 'SDK/$(SDK)' -benchtime 1x -sdk.memory $(MEMORY)
 
-bench-jta: ## the Java SDK's transaction manager beside Narayana; ARGS=-jta.short is a quick reading
-	$(SDKTEST) -timeout 0 -v -run '^$$' -bench JTA -benchtime 1x $(ARGS)
-
 fleet: ## the same load on 20, 3,000 and 10,000 services, and faults among 3,000
 	$(E2E) -run TestFleet $(ARGS)

@@ -122,6 +122,8 @@ var sections = []section{
 		kafkaBenchmark("kafka", "A write and a Kafka event", "reservations"),
 		kafkaBenchmark("kafka-local", "A local commit and a Kafka event", "local --poll-interval 5ms"),
 	}},
+	{"Beside Narayana", []benchmark{narayanaBenchmark()}},
+	{"Beside Restate", []benchmark{restateBenchmark()}},
 	{"Optional features", []benchmark{
 		{
 			"tls", experiment("protection --tls --token --rounds 15"), fromJSON(protection),

@@ -16,7 +16,7 @@ const (
 )
 
 // programs holds absolute paths, because the tests run in their package's directory.
-type programs struct{ self, assent, tpcc, tests string }
+type programs struct{ root, self, assent, tpcc, tests string }
 
 func build(ctx context.Context, withTests bool) (programs, error) {
 	root, err := os.Getwd()
@@ -28,7 +28,7 @@ func build(ctx context.Context, withTests bool) (programs, error) {
 		return programs{}, err
 	}
 	dir := filepath.Join(root, workDir)
-	p := programs{self, filepath.Join(dir, "assent"), filepath.Join(dir, "tpcc"), filepath.Join(dir, "e2e.test")}
+	p := programs{root, self, filepath.Join(dir, "assent"), filepath.Join(dir, "tpcc"), filepath.Join(dir, "e2e.test")}
 	builds := [][]string{{"build", "-o", p.assent, "./cmd/assent"}}
 	if withTests {
 		builds = append(builds, []string{"build", "-o", p.tpcc, "./scripts/performance/tpcc"})
@@ -76,7 +76,7 @@ func (p programs) execute(ctx context.Context, b benchmark, trial bool) (string,
 	if trial {
 		args = append(args, strings.Fields(b.command.short)...)
 	}
-	paths := strings.NewReplacer("{performance}", p.self, "{assent}", p.assent, "{tpcc}", p.tpcc)
+	paths := strings.NewReplacer("{root}", p.root, "{performance}", p.self, "{assent}", p.assent, "{tpcc}", p.tpcc)
 	for i := range args {
 		args[i] = paths.Replace(args[i])
 	}

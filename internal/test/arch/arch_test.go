@@ -34,7 +34,9 @@ func TestSourceTreeFollowsArchitectureRules(t *testing.T) {
 	}
 	// These are modules of their own, which nothing here can import: they have no rings.
 	product := &Tree{Fset: tree.Fset, Dirs: maps.Clone(tree.Dirs)}
-	maps.DeleteFunc(product.Dirs, func(dir string, _ []*File) bool { return under(dir, "deploy") || under(dir, "examples/gorm") })
+	maps.DeleteFunc(product.Dirs, func(dir string, _ []*File) bool {
+		return under(dir, "deploy") || under(dir, "examples/gorm") || under(dir, "scripts/performance/restate")
+	})
 	t.Run("imports", func(t *testing.T) { report(t, Imports(product)) })
 	t.Run("clock", func(t *testing.T) { report(t, Clock(product)) })
 	t.Run("inputs", func(t *testing.T) { report(t, Inputs(product, RawInputs)) })

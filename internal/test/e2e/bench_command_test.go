@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/test/support/mysqltest"
+	"github.com/assent-tx/assent/internal/test/support/pgtest"
 )
 
 // BenchmarkCommand runs the command that follows the test's flags, and passes its output on. For each {postgres},
@@ -26,7 +27,7 @@ func BenchmarkCommand(b *testing.B) {
 	if len(args) == 0 {
 		args = []string{must(b, released), "bench", "--concurrency", "16", "--dsn", "{postgres}", "--dsn", "{postgres}"}
 	}
-	others := []benchServer{{"postgres", startBenchPostgres}, {"mysql-8.4", startBenchMySQL84}}
+	others := []benchServer{{"postgres", startBenchPostgres}, {"postgres-vacuumed", startVacuumedPostgres}, {"mysql-8.4", startBenchMySQL84}}
 	for _, s := range slices.Concat(benchDatabases, benchBrokers, others) {
 		for i, arg := range args {
 			if before, after, ok := strings.Cut(arg, "{"+s.kind+"}"); ok {
@@ -34,7 +35,7 @@ func BenchmarkCommand(b *testing.B) {
 			}
 		}
 	}
-	ctx, cancel := context.WithTimeout(b.Context(), 10*time.Minute) // the clusters of --scaling can take five
+	ctx, cancel := context.WithTimeout(b.Context(), 20*time.Minute) // the comparison with Narayana takes ten
 	defer cancel()
 	for b.Loop() {
 		cmd := exec.CommandContext(ctx, args[0], args[1:]...)
@@ -44,6 +45,11 @@ func BenchmarkCommand(b *testing.B) {
 			b.Fatalf("%v: %v", args, err)
 		}
 	}
+}
+
+// startVacuumedPostgres keeps the server's own defaults for vacuuming and memory, which matter in a run of many minutes.
+func startVacuumedPostgres(t testing.TB) string {
+	return pgtest.Start(t, "max_connections = 250", "shared_buffers = '128MB'", "autovacuum = on").DSN("postgres")
 }
 
 func startBenchMySQL84(t testing.TB) string {

@@ -21,6 +21,7 @@ const usage = `usage: performance experiment NAME [FLAGS]
 
   suite        compare a single node with its goals, in about three minutes; ignores the flags of the load
   by-hand      compare with a hand-written coordinator that logs to -dsn, where it recreates the schema assent_bench
+  restate      compare sagas with Restate; scripts/performance/restate/run.sh prepares and starts it
   protection   the cost of -tls, of -token, or of both
   batching     batched and unbatched calls at 1 and 256 Go clients, to HTTP services or to the databases in -dsn
   idempotency  the cost of a new idempotency key for each transaction, with -records keys in the archive
@@ -38,6 +39,7 @@ type options struct {
 	dsns       []string
 	protection Protection
 	records    int
+	restate    string
 	output     string
 }
 
@@ -61,6 +63,7 @@ func (o *options) flags() *flag.FlagSet {
 	f.BoolVar(&o.protection.TLS, "tls", false, "use TLS on every connection")
 	f.BoolVar(&o.protection.Token, "token", false, "authenticate the clients, and sign the calls")
 	f.IntVar(&o.records, "records", 5_000_000, "the records in the archive, at about 250 bytes each")
+	f.StringVar(&o.restate, "restate", "", "the directory with Restate's server and worker")
 	f.StringVar(&o.output, "output", "text", "text or json")
 	return f
 }
@@ -111,6 +114,8 @@ func (o *options) run(ctx context.Context, name string, progress io.Writer) (rep
 			return nil, errors.New("by-hand needs one -dsn")
 		}
 		return runByHand(ctx, o.cfg, o.dsns[0], progress)
+	case "restate":
+		return runRestate(ctx, o.cfg, o.restate, progress)
 	case "protection":
 		return runProtected(ctx, o.cfg, o.protection, progress)
 	case "batching":

@@ -1,155 +1,147 @@
 package io.github.assenttx.benchmark;
 
 import io.github.assenttx.Assent;
+import io.github.assenttx.Database;
 import io.github.assenttx.JtaManager;
-import io.github.assenttx.benchmark.CpuMeter.Usage;
+import io.github.assenttx.benchmark.Comparison.Load;
+import io.github.assenttx.benchmark.Comparison.Result;
 import io.github.assenttx.test.TestCoordinator;
 import jakarta.transaction.TransactionManager;
+import java.io.IOException;
 import java.net.URI;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.time.Duration;
 import java.util.ArrayList;
-import java.util.Collections;
 import java.util.List;
-import java.util.concurrent.Callable;
-import java.util.concurrent.ExecutorService;
-import java.util.concurrent.Executors;
-import java.util.concurrent.Future;
-import java.util.concurrent.ThreadLocalRandom;
-import java.util.stream.IntStream;
+import java.util.Map;
 import javax.sql.DataSource;
 import org.springframework.context.ConfigurableApplicationContext;
+import tools.jackson.databind.json.JsonMapper;
 
 /**
- * Transfers between two PostgreSQL servers through Narayana and through Assent, in alternating rounds, and then audits the balances.
+ * Transfers between two PostgreSQL servers through Narayana and through each form of Assent, audits the balances, and prints JSON.
  *
- * <p>The full warm-up lasts until the agents are deleting marks, so that the rounds include the clean-up. Assent is charged for its node
- * and its agents in the rounds of both managers.
+ * <p>The agents delete the marks of joint commits once a minute, beginning after about two. So the JTA manager runs last, lest another
+ * form pay for its marks. It warms up until that clean-up runs, and the load whose CPU time is published lasts a minute.
  */
 public final class JtaBenchmark {
-  private static final int ACCOUNTS = 10_000;
-  private static final List<Integer> CLIENTS = List.of(64, 16, 1);
-  private static final int WARM_UP_CLIENTS = 16;
-  private static final Plan FULL = new Plan(Duration.ofSeconds(150), 10, Duration.ofSeconds(2));
-  private static final Plan SHORT = new Plan(Duration.ofSeconds(20), 4, Duration.ofMillis(500));
+  private static final long OPENING_BALANCE = 1_000_000_000;
+  private static final int ROUNDS = 6;
+  private static final int MINUTE_ROUNDS = 30;
+  private static final int WARM_UP_ROUNDS = 30;
+  private static final int CLEAN_UP_ROUNDS = 150;
+  /** Declared changes have a table of their own, so that whatever the agent adds to a table cannot slow Narayana down. */
+  private static final List<String> TABLES = List.of("account", "wallet");
 
-  private final ExecutorService threads = Executors.newCachedThreadPool(Thread.ofPlatform().daemon().factory());
-  private final Plan plan;
-  private final CpuMeter meter;
-  private long committed;
+  private final List<Result> results = new ArrayList<>();
+  private final Path scratch = Path.of(System.getProperty("scratch"));
+  private final Server first;
+  private final Server second;
+  private final boolean isShort;
 
-  private record Plan(Duration warmUp, int rounds, Duration round) {}
-
-  private record Round(long transfers, double rate, Usage usage) {}
-
-  private JtaBenchmark(Plan plan, CpuMeter meter) {
-    this.plan = plan;
-    this.meter = meter;
+  private JtaBenchmark(Server first, Server second, boolean isShort) {
+    this.first = first;
+    this.second = second;
+    this.isShort = isShort;
   }
 
   public static void main(String[] arguments) throws Exception {
-    if (!List.of(List.of(), List.of("--short")).contains(List.of(arguments))) {
-      throw new IllegalArgumentException("usage: bench-jta.sh [--short]");
+    boolean isShort = arguments.length == 3 && arguments[2].equals("--short");
+    if (arguments.length != 2 && !isShort) {
+      throw new IllegalArgumentException("usage: bench-jta.sh ASSENT_BINARY DSN DSN [--short]");
     }
-    Server first = new Server("first", URI.create(System.getenv("ASSENT_TEST_DSN")));
-    Server second = new Server("second", URI.create(System.getenv("ASSENT_TEST_SECOND_DSN")));
-    try (TestCoordinator coordinator = TestCoordinator.start(); Connection debited = first.connect();
-        Connection credited = second.connect()) {
-      for (Connection server : List.of(debited, credited)) {
-        Server.query(server, "CREATE TABLE account (id int PRIMARY KEY, balance bigint NOT NULL); "
-            + "INSERT INTO account SELECT generate_series(1, " + ACCOUNTS + "), 0; ANALYZE account");
-      }
-      coordinator.startAgent(first.service(), first.dsn().toString());
-      coordinator.startAgent(second.service(), second.dsn().toString());
-      JtaBenchmark benchmark = new JtaBenchmark(arguments.length == 0 ? FULL : SHORT, new CpuMeter(List.of(debited, credited)));
-      benchmark.run(coordinator, first, second);
-      benchmark.audit(debited, -1);
-      benchmark.audit(credited, 1);
-      String marks = "SELECT count(*) FROM assent_local.decision"; // on both servers, because Spring's arguments do not fix the decider
-      System.out.printf("%nThe audit has passed: both servers show %d transfers, and nothing is prepared. %d marks are left.%n",
-          benchmark.committed, Server.query(debited, marks).getFirst() + Server.query(credited, marks).getFirst());
+    int status = 1;
+    try {
+      new JtaBenchmark(new Server("first", URI.create(arguments[0])), new Server("second", URI.create(arguments[1])), isShort).run();
+      status = 0;
+    } catch (Exception e) {
+      e.printStackTrace();
     }
-    System.exit(0); // Narayana's threads would keep the process alive
+    System.exit(status); // Narayana's threads would keep the process alive
   }
 
-  private void run(TestCoordinator coordinator, Server first, Server second) throws Exception {
-    TransactionManager narayana = Managers.narayana(System.getProperty("narayana.log"));
-    DataSource firstXa = Managers.agroal(first, narayana);
-    DataSource secondXa = Managers.agroal(second, narayana);
+  private void run() throws Exception {
+    try (Connection debited = first.connect(); Connection credited = second.connect()) {
+      for (String table : TABLES) {
+        for (Connection server : List.of(debited, credited)) {
+          Server.query(server, "CREATE TABLE %1$s (id int PRIMARY KEY, balance bigint NOT NULL); ".formatted(table)
+              + "INSERT INTO %1$s SELECT generate_series(1, %2$d), %3$d; ANALYZE %1$s".formatted(table, Comparison.ACCOUNTS, OPENING_BALANCE));
+        }
+      }
+      try (TestCoordinator coordinator = TestCoordinator.start("--config", writeConfig().toString())) {
+        Comparison comparison = new Comparison(Duration.ofMillis(isShort ? 200 : 1000), new CpuMeter(List.of(debited, credited)));
+        compareAll(comparison, coordinator);
+        audit(debited, -comparison.committed());
+        audit(credited, comparison.committed());
+      }
+    }
+    System.out.println(JsonMapper.shared().writerWithDefaultPrettyPrinter().writeValueAsString(Map.of("results", results)));
+  }
+
+  private Path writeConfig() throws IOException {
+    Path operations = Files.writeString(scratch.resolve("operations.yaml"), """
+        operations:
+          debit: {take: wallet.balance, by: {account: id}}
+          credit: {give: wallet.balance, by: {account: id}}
+        """);
+    StringBuilder config = new StringBuilder("agents:\n");
+    for (Server server : List.of(first, second)) {
+      config.append("  - postgres: {service: %s, dsn: '%s', operations: '%s'}\n".formatted(server.service(), server.dsn(), operations));
+    }
+    return Files.writeString(scratch.resolve("assent.yaml"), config);
+  }
+
+  private void compareAll(Comparison comparison, TestCoordinator coordinator) throws Exception {
+    TransactionManager manager = Managers.narayana(scratch.resolve("narayana").toString());
+    DataSource firstXa = Managers.agroal(first, manager);
+    DataSource secondXa = Managers.agroal(second, manager);
+    Transfer narayana = Transfer.withJdbc(manager, firstXa, secondXa);
+    DataSource firstPool = Managers.hikari(first);
+    DataSource secondPool = Managers.hikari(second);
     Assent client = coordinator.client().build();
-    try (ConfigurableApplicationContext onNarayana = SpringBank.onNarayana(narayana, firstXa, secondXa);
-        ConfigurableApplicationContext onAssent = SpringBank.onAssent(coordinator.url(), first, second);
-        JtaManager assent = JtaManager.builder(() -> client).database(first.service(), Managers.hikari(first))
-            .database(second.service(), Managers.hikari(second)).build()) {
+
+    compare(comparison, "declared", narayana, Transfer.declared(client, first, second), WARM_UP_ROUNDS, ROUNDS);
+    compare(comparison, "local", narayana, Transfer.local(client, first, firstPool, second), WARM_UP_ROUNDS, ROUNDS);
+    compare(comparison, "own", narayana, Transfer.own(coordinator.client().own(first.service(), Database.of(firstPool)).build(),
+        coordinator.client().own(second.service(), Database.of(secondPool)).build()), WARM_UP_ROUNDS, ROUNDS);
+    try (JtaManager assent = JtaManager.builder(() -> client).database(first.service(), firstPool).database(second.service(), secondPool)
+        .build()) {
       assent.probe();
-      compare("Plain JDBC", Transfer.withJdbc(narayana, firstXa, secondXa),
-          Transfer.withJdbc(assent, assent.dataSource(first.service()), assent.dataSource(second.service())));
-      compare("Spring with Hibernate", onNarayana.getBean(Transfer.class), onAssent.getBean(Transfer.class));
+      Transfer jta = Transfer.withJdbc(assent, assent.dataSource(first.service()), assent.dataSource(second.service()));
+      compare(comparison, "jta", narayana, jta, CLEAN_UP_ROUNDS, MINUTE_ROUNDS);
+    }
+    try (ConfigurableApplicationContext onNarayana = SpringBank.onNarayana(manager, firstXa, secondXa);
+        ConfigurableApplicationContext onAssent = SpringBank.onAssent(coordinator.url(), first, second)) {
+      compare(comparison, "spring", onNarayana.getBean(Transfer.class), onAssent.getBean(Transfer.class), WARM_UP_ROUNDS, MINUTE_ROUNDS);
     }
   }
 
-  private void compare(String title, Transfer narayana, Transfer assent) throws Exception {
-    for (long i = 0; i < plan.warmUp.dividedBy(plan.round); i++) {
-      measure(i % 2 == 0 ? narayana : assent, WARM_UP_CLIENTS);
-    }
-    System.out.printf("%n%s: %d rounds of %d ms each. Rates are medians. CPU times are microseconds for each transfer.%n%s%n", title,
-        plan.rounds, plan.round.toMillis(), "clients  manager     rate  client  databases  node and agents   total");
-    for (int clients : CLIENTS) {
-      List<Round> theirs = new ArrayList<>();
-      List<Round> ours = new ArrayList<>();
-      for (int i = 0; i < 2 * plan.rounds; i++) {
-        boolean isOurs = i % 4 == 1 || i % 4 == 2; // each manager goes first in every other pair
-        (isOurs ? ours : theirs).add(measure(isOurs ? assent : narayana, clients));
-      }
-      Usage background = new Usage(0, 0, sum(theirs).assent());
-      double theirTime = print(clients, "Narayana", theirs, new Usage(sum(theirs).client(), sum(theirs).databases(), 0));
-      double ourTime = print(clients, "Assent", ours, sum(ours).plus(background));
-      List<Double> ratios = IntStream.range(0, plan.rounds).mapToObj(i -> ours.get(i).rate / theirs.get(i).rate).sorted().toList();
-      System.out.printf("%7d  Assent has %.2f of Narayana's rate (%.2f to %.2f), and %.2f of its CPU time%n", clients, median(ratios),
-          ratios.getFirst(), ratios.getLast(), ourTime / theirTime);
+  private void compare(Comparison comparison, String form, Transfer narayana, Transfer assent, int warmUpRounds, int cpuRounds)
+      throws Exception {
+    comparison.warmUp(narayana, assent, rounds(warmUpRounds));
+    for (Load load : List.of(new Load(64, false, rounds(cpuRounds)), new Load(1, false, rounds(ROUNDS)),
+        new Load(64, true, rounds(ROUNDS)))) {
+      results.add(comparison.compare(form, narayana, assent, load));
+      System.err.println(results.getLast());
     }
   }
 
-  private Round measure(Transfer transfer, int clients) throws Exception {
-    long began = System.nanoTime();
-    Callable<Long> client = () -> {
-      long count = 0;
-      for (ThreadLocalRandom random = ThreadLocalRandom.current(); System.nanoTime() - began < plan.round.toNanos(); count++) {
-        transfer.run(1 + random.nextInt(ACCOUNTS), 1 + random.nextInt(ACCOUNTS));
-      }
-      return count;
-    };
-    long transfers = 0;
-    for (Future<Long> result : threads.invokeAll(Collections.nCopies(clients, client))) {
-      transfers += result.get();
+  private int rounds(int full) {
+    return isShort ? 1 : full;
+  }
+
+  private static void audit(Connection server, long wanted) throws SQLException {
+    long change = 0;
+    for (String table : TABLES) {
+      change += Server.query(server, "SELECT sum(balance - " + OPENING_BALANCE + ") FROM " + table).getFirst();
     }
-    committed += transfers;
-    return new Round(transfers, transfers * 1e9 / (System.nanoTime() - began), meter.next());
-  }
-
-  /** Returns the CPU time of one transfer. */
-  private static double print(int clients, String manager, List<Round> rounds, Usage usage) {
-    double divisor = 1000.0 * rounds.stream().mapToLong(Round::transfers).sum();
-    System.out.printf("%7d  %-8s %7.0f %7.0f %10.0f %16.0f %7.0f%n", clients, manager,
-        median(rounds.stream().map(Round::rate).sorted().toList()), usage.client() / divisor, usage.databases() / divisor,
-        usage.assent() / divisor, usage.total() / divisor);
-    return usage.total() / divisor;
-  }
-
-  private static Usage sum(List<Round> rounds) {
-    return rounds.stream().map(Round::usage).reduce(Usage.NONE, Usage::plus);
-  }
-
-  private static double median(List<Double> sorted) {
-    return (sorted.get(sorted.size() / 2) + sorted.get((sorted.size() - 1) / 2)) / 2;
-  }
-
-  private void audit(Connection server, int sign) throws SQLException {
-    long sum = Server.query(server, "SELECT sum(balance) FROM account").getFirst();
     long prepared = Server.query(server, "SELECT count(*) FROM pg_prepared_xacts").getFirst();
-    if (sum != sign * committed || prepared != 0) {
-      throw new IllegalStateException("after " + committed + " transfers, a server has the sum " + sum + ", and " + prepared + " prepared");
+    if (change != wanted || prepared != 0) {
+      throw new IllegalStateException("a server's balances have changed by " + change + " instead of " + wanted + ", with " + prepared
+          + " prepared");
     }
   }
 }
