@@ -68,7 +68,8 @@ public final class JtaBenchmark {
       for (String table : TABLES) {
         for (Connection server : List.of(debited, credited)) {
           Server.query(server, "CREATE TABLE %1$s (id int PRIMARY KEY, balance bigint NOT NULL); ".formatted(table)
-              + "INSERT INTO %1$s SELECT generate_series(1, %2$d), %3$d; ANALYZE %1$s".formatted(table, Comparison.ACCOUNTS, OPENING_BALANCE));
+              + "INSERT INTO %1$s SELECT generate_series(1, %2$d), %3$d; ANALYZE %1$s"
+                  .formatted(table, Comparison.ACCOUNTS, OPENING_BALANCE));
         }
       }
       try (TestCoordinator coordinator = TestCoordinator.start("--config", writeConfig().toString())) {
