@@ -133,7 +133,8 @@ func TestBadOperationsAreRejected(t *testing.T) {
 }
 
 func TestWriteUnderSharedKeysIsDeclared(t *testing.T) {
-	shared, end := []participant.LockTemplate{{Key: "log", Mode: "shared"}}, func(context.Context, *sql.Tx, participant.Request) error { return nil }
+	shared := []participant.LockTemplate{{Key: "log", Mode: "shared"}}
+	end := func(context.Context, *sql.Tx, participant.Request) error { return nil }
 	declared := start(t, openLedger(t, ledgerFile(t)), withOperations(map[string]participant.Operation{
 		"append": {Locks: shared, Prepare: noWork, Commit: end, Rollback: end},
 		"count":  {Locks: shared, Prepare: noWork, ReadOnly: true},

@@ -16,8 +16,12 @@ import (
 func readPlaces(_ context.Context, name change.TableName) (table *change.Table, _ error) {
 	if name.Name == "place" {
 		table = &change.Table{Name: "place", Columns: []change.Column{
-			{Name: "id", Kind: change.Integer}, {Name: "lat", Kind: change.Float}, {Name: "price", Kind: change.Decimal, Precision: 12, Scale: 2},
-			{Name: "exact", Kind: change.Decimal}, {Name: "note", Kind: change.Text}, {Name: "cash", Kind: change.Other, Type: "money"},
+			{Name: "id", Kind: change.Integer},
+			{Name: "lat", Kind: change.Float},
+			{Name: "price", Kind: change.Decimal, Precision: 12, Scale: 2},
+			{Name: "exact", Kind: change.Decimal},
+			{Name: "note", Kind: change.Text},
+			{Name: "cash", Kind: change.Other, Type: "money"},
 		}}
 	}
 	return table, nil
