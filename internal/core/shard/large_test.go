@@ -20,6 +20,8 @@ type largeShape struct {
 	refuses bool
 	// earlyTurns makes another shard announce the turn of each order key before the transaction has its ticket.
 	earlyTurns bool
+	// waits makes the first step wait for another transaction's lock.
+	waits bool
 }
 
 func largeShapes() []largeShape {
@@ -44,6 +46,8 @@ func largeShapes() []largeShape {
 		{name: "services_with_an_action", branch: firstAndRest(inOrder, services)},
 		{name: "services_that_abort", branch: firstAndRest(message, services), refuses: true},
 		{name: "messages", branch: all(message)},
+		{name: "messages_after_a_lock_wait", branch: all(message), waits: true},
+		{name: "listed_messages", branch: all(&txn.Action{Name: "act", Kind: txn.Retriable, InOrder: true})},
 		{name: "messages_to_many_services", branch: func(i int) (string, *txn.Action) { return numbered(i), message }},
 		{name: "messages_with_order_keys", branch: func(i int) (string, *txn.Action) {
 			return "m", &txn.Action{Name: "act", Kind: txn.Retriable, Order: numbered(i)}
@@ -96,6 +100,12 @@ func (shape largeShape) run(t *testing.T, n int) {
 		}
 		return CallDone{Response: Acknowledged}
 	}
+	if shape.waits {
+		m.submit(&txn.Begin{
+			Branches: []txn.BeginBranch{{Service: "m", Generation: 1, Ops: [][]byte{[]byte("1")}}},
+			Locks:    lock.Normalize([]lock.Need{{Key: "m/0", Mode: lock.X}}),
+		})
+	}
 	open := txn.Open{ID: m.newID(), TimeoutMs: 3_600_000, IdleMs: 60_000}
 	m.step(&Submit{Token: 1, ID: open.ID, Begin: txn.AppendOpen(nil, &open), Wait: WaitNone})
 	const steps = 10 // not a fixed size of steps, because the response to each step lists all branches
@@ -112,6 +122,12 @@ func (shape largeShape) run(t *testing.T, n int) {
 		}
 		c.Locks = lock.Normalize(needs)
 		m.step(&Enlist{Token: Token(2 + step), ID: c.ID, Step: c.Step, Enlist: txn.AppendEnlist(nil, &c)})
+		if shape.waits && step == 0 {
+			if m.sh.runs[open.ID].keys == nil {
+				t.Fatal("the step does not wait")
+			}
+			m.run(100)
+		}
 	}
 	m.step(&Seal{Token: 2 + steps, ID: open.ID, Wait: WaitNone})
 
