@@ -49,6 +49,7 @@ func define(l Limit) *Limit {
 const (
 	wouldWait      = " is overloaded: new work would wait about %d ms, and this transaction's timeout allows %d ms"
 	waitLonger     = "retry later, or set a longer timeout if the work can wait; "
+	freeTheKey     = "see in assent status whether the key is blocked or lags; messages with other keys are not affected"
 	othersContinue = "transactions that do not use it are not affected"
 	fewerRequests  = "try again later, with fewer concurrent requests"
 	openHint       = "slow down, or raise --max-open-transactions"
@@ -133,6 +134,11 @@ var (
 		Message: "%d after-commit actions (%d bytes) are pending for service %q",
 		Hint:    responds + ", or settle the actions that should not run; " + othersContinue,
 	})
+	OrderKeyOutbox = define(Limit{
+		What: "messages with one order key in an outbox", Flag: "--max-outbox-actions --max-outbox-bytes", Default: byFairShare,
+		Code: reason.OutboxFull, Cause: CauseBacklog, RetryAfterMs: 1000,
+		Message: "the outbox of service %q is nearly full, and the order key %q has %d messages (%d bytes) in it", Hint: freeTheKey,
+	})
 	UndoBytes = define(Limit{
 		What: "payloads and results of unfinished undoable actions and checks, for one service in a shard", Default: "64 MiB",
 		Cause: CauseBacklog, RetryAfterMs: 1000,
@@ -185,6 +191,11 @@ var (
 		Cause: CauseMemory, RetryAfterMs: 1000,
 		Message: "node %s is low on memory, and unfinished work for service %q holds %d bytes in shard %d",
 		Hint:    responds + ", or give the node more memory; see assent status",
+	})
+	OrderKeyMemory = define(Limit{
+		What: "memory for the messages with one order key", Flag: "--memory-limit", Default: byFairShare,
+		Cause: CauseMemory, RetryAfterMs: 1000,
+		Message: "node %s is low on memory, and the order key %q of service %q holds %d bytes", Hint: freeTheKey,
 	})
 	Requests = define(Limit{
 		What: "requests in flight at a node", Flag: "--max-waiting-requests", Default: "50,000; an eighth more for all but submissions",

@@ -28,6 +28,9 @@ func (b *Branch) undelivered() bool { return b.Status == BranchOpen || b.Status 
 // HasSeveralOrderKeys reports whether the action is a message that joins more than one queue.
 func (a *Action) HasSeveralOrderKeys() bool { return strings.Contains(a.Order, OrderSeparator) }
 
+// orderKeyCount must be called only if the action has an order key.
+func (a *Action) orderKeyCount() int { return 1 + strings.Count(a.Order, OrderSeparator) }
+
 // OrderKeys returns the names of the branch's order queues.
 func (b *Branch) OrderKeys() (keys []string) {
 	if !b.ordered() {

@@ -1,0 +1,51 @@
+package txn
+
+import "strings"
+
+// This file counts a service's pending messages by order key, so that a leader can limit a key's share of the outbox. The
+// counts are derived from the transactions, and no rule of Apply reads them.
+
+// pendingMessages is the number of some messages, and the size of their payloads.
+type pendingMessages struct{ count, bytes int }
+
+// countOrdered adds to the counts of each key in order, a value of Action.Order. The amounts may be negative.
+func (v *serviceEntry) countOrdered(order string, count, bytes int) {
+	if v.byOrderKey == nil {
+		v.byOrderKey = map[string]pendingMessages{}
+	}
+	for key := range strings.SplitSeq(order, OrderSeparator) {
+		if p := v.byOrderKey[key]; p.count+count == 0 {
+			delete(v.byOrderKey, key)
+		} else {
+			v.byOrderKey[key] = pendingMessages{p.count + count, p.bytes + bytes}
+		}
+	}
+}
+
+// OrderKeyUse is the part of a service's outbox in this shard that has one order key.
+type OrderKeyUse struct {
+	OutboxUse
+	Key string // without the service's name
+}
+
+// Memory estimates the memory of the key's messages, as if each had a transaction of its own.
+func (u *OrderKeyUse) Memory() int64 {
+	return int64(u.Actions*(recordBytes+branchBytes+actionBytes+messageBytes+orderBytes+orderKeyUseBytes) + u.Bytes)
+}
+
+// OrderKeyUses returns the current use of each order key of an encoded BEGIN or ENLIST. It omits keys without pending
+// messages, and may repeat a key.
+func (s *State) OrderKeyUses(command []byte) (list []OrderKeyUse) {
+	eachAction(command, func(service string, a *Action, _ []byte) {
+		v := s.serviceEntries[service]
+		if v == nil {
+			return
+		}
+		for key := range strings.SplitSeq(a.Order, OrderSeparator) {
+			if p, pending := v.byOrderKey[key]; pending {
+				list = append(list, OrderKeyUse{OutboxUse{Service: service, Actions: p.count, Bytes: p.bytes}, key})
+			}
+		}
+	})
+	return list
+}
