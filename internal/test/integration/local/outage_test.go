@@ -36,19 +36,27 @@ func (s *system) voterOutage(t *testing.T) {
 		submission := payment(order)
 		submission.IdempotencyKey = &key
 		submission.Operations = append(submission.Operations, more)
+		for i := range submission.Operations { // otherwise one order would lock the whole service
+			if op := &submission.Operations[i]; op.Action == "" {
+				op.Locks = []assent.Lock{{Key: order}}
+			}
+		}
 		_, err = client.Commit(t.Context(), local, submission)
 		return order, err
 	}
 	vote := assent.Operation{Service: "down", Payload: 1}
 
-	// One failing order could be a bad payload. The timeout of each is ten minutes.
-	var second sync.WaitGroup
-	var secondErr error
-	second.Go(func() { _, secondErr = place("second", vote) })
-	first, err := place("first", vote)
-	second.Wait()
+	// One failing order could be a bad payload, so another transaction fails beside it until the service is back.
+	var other sync.WaitGroup
+	defer other.Wait()
+	other.Go(func() {
+		op := assent.Operation{Service: "down", Payload: 1, Locks: []assent.Lock{{Key: "other"}}}
+		if _, err := s.Client.Submit(t.Context(), assent.Submission{Timeout: time.Minute, Operations: []assent.Operation{op}}); err != nil {
+			t.Error(err)
+		}
+	})
+	first, err := place("first", vote) // its timeout is ten minutes
 	wantKind(t, err, "aborted")
-	wantKind(t, secondErr, "aborted")
 	s.want(t, first, 0, 0)
 	for _, key := range []string{"first", ""} { // the former stays in use until the service responds
 		testkit.Await(t, "an order is not a probe", func() bool {
