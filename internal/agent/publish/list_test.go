@@ -5,10 +5,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/support/bubble"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -43,7 +43,7 @@ func TestListIsPublishedUpToItsFirstFailure(t *testing.T) {
 		{"a", "b", "hanging"}: {`{"also_stored":1}`, []string{"/2/0", "/4/0"}},
 		{"a", "slow", "c"}:    {`{"also_stored":1}`, []string{"/2/0", "/4/0"}},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			var list []string
 			for i, branch := range []string{"2", "4", "5"} {
 				list = append(list, `{"branch":`+branch+`,"payload":{"messages":[{"queue":"`+queues[i]+`","value":1}]}}`)
