@@ -104,7 +104,7 @@ func (b *broker) Validate(ctx context.Context, op *operation) error {
 			continue
 		}
 		for _, check := range []func() error{
-			func() error { return b.checkMaxPayload(ctx, m) },
+			func() error { return b.checkMaxPayload(m) },
 			func() error { return b.streams.check(ctx, m.Subject, size(m)) },
 			func() error { return b.permissions.check(ctx, m.Subject) },
 		} {
@@ -118,13 +118,15 @@ func (b *broker) Validate(ctx context.Context, op *operation) error {
 	return unavailable
 }
 
-func (b *broker) checkMaxPayload(ctx context.Context, m *nats.Msg) error {
-	return b.client.call(ctx, "", func(_ context.Context, s *session) error {
-		if limit := s.conn.MaxPayload(); int64(size(m)) > limit {
-			return publish.Refuse(publish.TooLarge, "the message has %d bytes with its headers; the server's max_payload is %d", size(m), limit)
-		}
-		return nil
-	})
+func (b *broker) checkMaxPayload(m *nats.Msg) error {
+	s := b.client.current.Load()
+	if err := s.outage(); err != nil {
+		return err
+	}
+	if limit := s.conn.MaxPayload(); int64(size(m)) > limit {
+		return publish.Refuse(publish.TooLarge, "the message has %d bytes with its headers; the server's max_payload is %d", size(m), limit)
+	}
+	return nil
 }
 
 // Publish implements publish.Broker.
@@ -140,7 +142,7 @@ func (b *broker) store(ctx context.Context, message *message) error {
 	if err := b.checkID(ctx); err != nil {
 		return err
 	}
-	if err := cmp.Or(b.checkMaxPayload(ctx, m), b.refusalOfStream(ctx, m)); err != nil {
+	if err := cmp.Or(b.checkMaxPayload(m), b.refusalOfStream(ctx, m)); err != nil {
 		return err
 	}
 	stream := b.streams.name(m.Subject)

@@ -70,6 +70,9 @@ func (d destination) Check() error {
 // timestamp returns the zero time if the message has none. Besides milliseconds, it accepts seconds since 1970, which
 // are AMQP's own unit. No number is a valid time in both units.
 func (d destination) timestamp() (time.Time, error) {
+	if d.Timestamp == "" {
+		return time.Time{}, nil
+	}
 	if at, err := publish.Timestamp(d.Timestamp + "000"); err == nil {
 		return at, nil
 	}
