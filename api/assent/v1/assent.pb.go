@@ -8382,8 +8382,11 @@ type Cluster struct {
 	// The cluster was restored, and at least one shard has not been released.
 	Held bool `protobuf:"varint,8,opt,name=held,proto3" json:"held,omitempty"`
 	// In the response to a transfer: a sentence that says why the balancer will undo it. In the
-	// response to a drain: one that says that stopping the node would cost a shard its quorum.
-	Warning       string `protobuf:"bytes,9,opt,name=warning,proto3" json:"warning,omitempty"`
+	// response to a drain: one that says that stopping the node would cost a shard its quorum. In the
+	// response to SetReplicas: why the cluster will survive no failure, or fewer than were asked for.
+	Warning string `protobuf:"bytes,9,opt,name=warning,proto3" json:"warning,omitempty"`
+	// The responding node has been removed from the cluster, so the rest of the response may be outdated.
+	Removed       bool `protobuf:"varint,10,opt,name=removed,proto3" json:"removed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8481,6 +8484,13 @@ func (x *Cluster) GetWarning() string {
 	return ""
 }
 
+func (x *Cluster) GetRemoved() bool {
+	if x != nil {
+		return x.Removed
+	}
+	return false
+}
+
 // A node of the cluster.
 type ClusterNode struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -8510,6 +8520,10 @@ type ClusterNode struct {
 	Zone string `protobuf:"bytes,11,opt,name=zone,proto3" json:"zone,omitempty"`
 	// Its zone is among the --leader-zones, so it leads in preference to other nodes.
 	PreferredLeader bool `protobuf:"varint,12,opt,name=preferred_leader,proto3" json:"preferred_leader,omitempty"`
+	// It has not reported its status recently. Unlike the state, this also covers a node that is being removed.
+	Down bool `protobuf:"varint,13,opt,name=down,proto3" json:"down,omitempty"`
+	// Why its removal cannot proceed, such as "n4 is down". Absent: no removal is waiting for another node.
+	RemovalObstacle string `protobuf:"bytes,14,opt,name=removal_obstacle,proto3" json:"removal_obstacle,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -8626,6 +8640,20 @@ func (x *ClusterNode) GetPreferredLeader() bool {
 		return x.PreferredLeader
 	}
 	return false
+}
+
+func (x *ClusterNode) GetDown() bool {
+	if x != nil {
+		return x.Down
+	}
+	return false
+}
+
+func (x *ClusterNode) GetRemovalObstacle() string {
+	if x != nil {
+		return x.RemovalObstacle
+	}
+	return ""
 }
 
 // The replicas of a shard.
@@ -9412,9 +9440,9 @@ type WayOut struct {
 	Command string `protobuf:"bytes,3,opt,name=command,proto3" json:"command,omitempty"`
 	// For a button: wake, change_address, settle (a service); resolve, rollback, show_transaction
 	// (a transaction); repair (a reservation, as ID/BRANCH);
-	// drain, undrain, remove_node (a node); show_messages, show_service, remove_service, set_rate (a
-	// service); set_replicas (a number); show_services, show_cluster, release, resolve_restored,
-	// accept_loss.
+	// drain, undrain, remove_node, cancel_removal (a member id); show_messages, show_service,
+	// remove_service, set_rate (a service); set_replicas (a number); show_services, show_cluster,
+	// release, resolve_restored, accept_loss.
 	Action string `protobuf:"bytes,4,opt,name=action,proto3" json:"action,omitempty"`
 	// The service, transaction or node of the action.
 	Target        string `protobuf:"bytes,5,opt,name=target,proto3" json:"target,omitempty"`
@@ -10138,7 +10166,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x14TransferShardRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\"\x17\n" +
-	"\x15ReleaseClusterRequest\"\xa2\x02\n" +
+	"\x15ReleaseClusterRequest\"\xbc\x02\n" +
 	"\aCluster\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x12\n" +
@@ -10148,7 +10176,9 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\tplacement\x18\x06 \x03(\v2\x19.assent.v1.ShardPlacementR\tplacement\x12\x1a\n" +
 	"\breplicas\x18\a \x01(\rR\breplicas\x12\x12\n" +
 	"\x04held\x18\b \x01(\bR\x04held\x12\x18\n" +
-	"\awarning\x18\t \x01(\tR\awarning\"\xd3\x02\n" +
+	"\awarning\x18\t \x01(\tR\awarning\x12\x18\n" +
+	"\aremoved\x18\n" +
+	" \x01(\bR\aremoved\"\x93\x03\n" +
 	"\vClusterNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -10164,7 +10194,9 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	" \x01(\tR\n" +
 	"protection\x12\x12\n" +
 	"\x04zone\x18\v \x01(\tR\x04zone\x12*\n" +
-	"\x10preferred_leader\x18\f \x01(\bR\x10preferred_leader\"\xb9\x01\n" +
+	"\x10preferred_leader\x18\f \x01(\bR\x10preferred_leader\x12\x12\n" +
+	"\x04down\x18\r \x01(\bR\x04down\x12*\n" +
+	"\x10removal_obstacle\x18\x0e \x01(\tR\x10removal_obstacle\"\xb9\x01\n" +
 	"\x0eShardPlacement\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x12\n" +
