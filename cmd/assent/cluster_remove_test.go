@@ -33,3 +33,18 @@ func TestRemoveSaysWhatRemains(t *testing.T) {
 		}
 	}
 }
+
+func TestClusterCommandsShowWhatBecomesOfARemoval(t *testing.T) {
+	waiting := strings.Replace(aCluster, `"state":"leaving"`, `"state":"leaving","down":true,"removal_obstacle":"n2 is down"`, 1)
+	for _, c := range []struct{ args, cluster, want string }{
+		{"status", waiting, "leaving, down"},
+		{"status", waiting, "The removal of n3 waits, because n2 is down"},
+		{"remove n3 --wait --within 1ns", waiting, "and waits because n2 is down"},
+		{"status", strings.Replace(aCluster, `"node":"n1",`, `"node":"n4","removed":true,`, 1), "n4 was REMOVED from the cluster"},
+	} {
+		_, url := startFake(t, response{200, c.cluster}, response{200, c.cluster}, response{200, c.cluster})
+		if _, out, errText := assent(t, "", strings.Fields("cluster "+c.args+" --url "+url)...); !strings.Contains(out+errText, c.want) {
+			t.Errorf("%s: %q is not in:\n%s%s", c.args, c.want, out, errText)
+		}
+	}
+}

@@ -653,6 +653,15 @@ groups:
           summary: "{{ $labels.instance }} is cut off from services or from other nodes"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentnodeimpaired
 
+      - alert: AssentNodeRemoved
+        expr: max without (kind, severity) (assent_finding{kind="node_removed"})
+        for: 15m
+        keep_firing_for: 2m
+        labels: {severity: warning, finding: node_removed}
+        annotations:
+          summary: "{{ $labels.instance }} was removed from the cluster, but is still running"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentnoderemoved
+
       - alert: AssentOutcomeNotDelivered
         expr: max by (job, cluster, service) (assent:finding{kind="not_delivered"})
         for: 1m
@@ -781,6 +790,15 @@ groups:
         annotations:
           summary: "{{ $labels.service }} responds to some of its calls with 429"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentratelimited
+
+      - alert: AssentRemovalWaiting
+        expr: max by (job, cluster, node) (assent:finding{kind="removal_waiting"})
+        for: 15m
+        keep_firing_for: 2m
+        labels: {severity: warning, finding: removal_waiting}
+        annotations:
+          summary: "The removal of node {{ $labels.node }} waits for other nodes"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentremovalwaiting
 
       - alert: AssentReplicasDisagree
         expr: max by (job, cluster) (assent:finding{kind="replicas_disagree"})

@@ -226,7 +226,8 @@ func (c *Cluster) find(name string) (*txn.Member, error) {
 			return &found, nil
 		}
 	}
-	return nil, reason.New(reason.UnknownMember, "see assent cluster status", "the cluster has no node %q", name)
+	return nil, reason.New(reason.UnknownMember, "see assent cluster status; a node that is no longer listed there has been removed",
+		"the cluster has no node %q", name)
 }
 
 // setMemberFlags changes a member's draining or leaving state.
@@ -242,26 +243,19 @@ func (c *Cluster) setMemberFlags(ctx context.Context, name string, q memberFlags
 	out, err := c.Cluster(ctx)
 	for i := range out.Members { // show the change even if the local member table does not have it yet
 		if v := &out.Members[i]; v.ID == m.ID {
-			c.applyFlags(v, &q)
+			applyFlags(v, &q)
 		}
 	}
 	return out, err
 }
 
 // applyFlags updates v to reflect the change q.
-func (c *Cluster) applyFlags(v *wire.Member, q *memberFlags) {
+func applyFlags(v *wire.Member, q *memberFlags) {
 	if q.Draining != nil {
 		v.Draining = *q.Draining
 	}
-	switch {
-	case q.Leaving == nil:
-	case *q.Leaving:
-		v.State = wire.MemberLeaving
-	case v.State == wire.MemberLeaving:
-		v.State = wire.MemberDown
-		if c.up(v.ID) {
-			v.State = wire.MemberUp
-		}
+	if q.Leaving != nil && *q.Leaving != v.Leaving {
+		v.Leaving, v.RemovalObstacle = *q.Leaving, ""
 	}
 }
 

@@ -717,7 +717,7 @@ func TestConcurrentRemovalsLeaveOneMember(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, m := range v.Members {
-			if m.State == "leaving" {
+			if m.Leaving {
 				list = append(list, m.Name)
 			}
 		}

@@ -34,7 +34,7 @@ func TestMemberChangeIsVisibleInResponse(t *testing.T) {
 		}
 	}
 	// The node may leave before a removal can be canceled.
-	if m := told(func(ctx context.Context) (wire.Cluster, error) { return w.members[0].RemoveMember(ctx, "n2") }); m.State != "leaving" {
-		t.Errorf("member after the removal = %+v, want state leaving", m)
+	if m := told(func(ctx context.Context) (wire.Cluster, error) { return w.members[0].RemoveMember(ctx, "n2") }); !m.Leaving {
+		t.Errorf("member after the removal = %+v, want it leaving", m)
 	}
 }

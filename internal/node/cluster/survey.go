@@ -56,7 +56,7 @@ func (c *Cluster) surveyOnce(r *running, s *survey, paused bool) (found []wire.O
 	}
 	voters := slices.DeleteFunc(slices.Clone(view.Members), func(m wire.Member) bool {
 		votes := func(shard wire.ShardReplicas) bool { return slices.Contains(shard.Voters, m.ID) }
-		return m.State != wire.MemberUp || !slices.ContainsFunc(view.Shards, votes)
+		return m.State != wire.MemberUp || m.Leaving || !slices.ContainsFunc(view.Shards, votes)
 	})
 	var targets []wire.Target
 	if !paused { // a paused cluster calls no service

@@ -50,7 +50,7 @@ func addressOf(s *wire.Service) string {
 }
 
 func previewAddress(ctx context.Context, v *pageRequest) (view, error) {
-	s, err := v.api.Service(ctx, v.Query.Get("service"))
+	s, err := v.formService(ctx)
 	if err != nil {
 		return view{}, err
 	}
@@ -85,7 +85,7 @@ func previewAddress(ctx context.Context, v *pageRequest) (view, error) {
 }
 
 func changeAddress(ctx context.Context, v *pageRequest) (flash, error) {
-	s, err := v.api.Service(ctx, v.Query.Get("service"))
+	s, err := v.formService(ctx)
 	if err != nil {
 		return flash{}, err
 	}
@@ -105,7 +105,8 @@ func changeAddress(ctx context.Context, v *pageRequest) (flash, error) {
 		}
 		if to != from {
 			*u = to + strings.TrimPrefix(*u, from)
-			t = flash{Text: s.Name + " now has the address " + to + ".", Undo: link("address", "service", s.Name, "to", from, "back", v.Back())}
+			undo := link("address", "service", s.Name, "generation", s.Generation, "to", from, "back", v.Back())
+			t = flash{Text: s.Name + " now has the address " + to + ".", Undo: undo}
 		}
 	}
 	if t.Text == "" {

@@ -8,27 +8,30 @@ import (
 	"time"
 
 	"github.com/dustin/go-humanize"
+	"github.com/dustin/go-humanize/english"
 
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 type clusterDetail struct {
-	Nodes            []*nodeRow
-	Shards           []shardRow
-	Down, Leaderless int
-	Fragile          int  // degraded shards that lose their quorum if one more voter fails
-	Zoned            bool // some node has a zone
-	Backup           time.Time
-	Pager            pager
-	Buttons          []button
+	Nodes      []*nodeRow
+	Shards     []shardRow
+	Down       []string // names
+	Leaderless int
+	Fragile    int  // degraded shards that lose their quorum if one more voter fails
+	Zoned      bool // some node has a zone
+	Backup     time.Time
+	Pager      pager
+	Buttons    []button
 }
 
 type nodeRow struct {
 	*wire.Member
-	Vitals  wire.Vitals
-	Leads   int
-	Needed  bool // it is drained, but a quorum needs it
-	Buttons []button
+	Vitals       wire.Vitals
+	Leads        int
+	Needed       bool // it is drained or leaving, but a quorum needs it
+	NeededInTurn bool // it is drained, but a quorum needs some of the nodes that are about to stop
+	Buttons      []button
 }
 
 type shardRow struct {
@@ -58,12 +61,14 @@ func readCluster(_ context.Context, v *pageRequest) (view, error) {
 			n.Vitals = s.Vitals[at]
 		}
 		if n.down() {
-			d.Down++
+			d.Down = append(d.Down, n.Name)
 		}
 		if n.Vitals.Backup.After(d.Backup) {
 			d.Backup = n.Vitals.Backup
 		}
-		n.Needed, n.Buttons = n.Draining && !n.down() && s.Cluster.ShardsThatNeed(n.ID) > 0, v.nodeButtons(&s.Cluster, n.Member)
+		n.Needed = (n.Draining || n.Leaving) && !n.down() && s.Cluster.ShardsThatNeed(n.ID) > 0
+		n.NeededInTurn = n.Draining && !n.down() && s.Cluster.StopWarning(n.ID) != ""
+		n.Buttons = v.nodeButtons(&s.Cluster, n.Member)
 		d.Zoned = d.Zoned || n.Zone != ""
 		d.Nodes = append(d.Nodes, n)
 	}
@@ -88,20 +93,16 @@ func readCluster(_ context.Context, v *pageRequest) (view, error) {
 }
 
 func (v *pageRequest) nodeButtons(c *wire.Cluster, m *wire.Member) (buttons []button) {
-	node := m.Name
-	if slices.ContainsFunc(c.Members, func(other wire.Member) bool { return other.Name == m.Name && other.ID != m.ID }) {
-		node = m.ID // a replacement has taken its name
-	}
 	switch {
-	case m.State == wire.MemberLeaving:
-		return v.offer("Cancel removal…", "undrain", "node", node)
+	case m.Leaving:
+		return v.offer("Cancel removal…", "cancel-removal", "node", m.ID)
 	case m.Draining:
-		buttons = v.offer("Stop draining…", "undrain", "node", node)
+		buttons = v.offer("Stop draining…", "undrain", "node", m.ID)
 	case len(c.Members) > 1 && m.State == wire.MemberUp:
-		buttons = v.offer("Drain…", "drain", "node", node)
+		buttons = v.offer("Drain…", "drain", "node", m.ID)
 	}
 	if len(c.Members) > 1 {
-		buttons = append(buttons, v.offer("Remove…", "remove-node", "node", node)...)
+		buttons = append(buttons, v.offer("Remove…", "remove-node", "node", m.ID)...)
 	}
 	return buttons
 }
@@ -132,7 +133,7 @@ func (d *clusterDetail) addShard(s *wire.ShardReplicas) shardRow {
 			class, notes = "off care", append(notes, "down")
 		case !votes:
 			class, notes = "wait", append(notes, "non-voting")
-		case row.Leader != nil && n.State == wire.MemberUp && !n.Draining:
+		case row.Leader != nil && !n.Leaving && !n.Draining:
 			row.movable = true
 		}
 		switch own := n.replica(s.Shard); {
@@ -149,6 +150,9 @@ func (d *clusterDetail) addShard(s *wire.ShardReplicas) shardRow {
 	}
 	return row
 }
+
+// DownNames lists the nodes that are down: "n2 and n4".
+func (d *clusterDetail) DownNames() string { return english.OxfordWordSeries(d.Down, "and") }
 
 func (n *nodeRow) down() bool { return n.State == wire.MemberDown }
 
@@ -172,8 +176,8 @@ func (n *nodeRow) Badge() template.HTML {
 		return badge("stop grave", "Data gone")
 	case n.Vitals.DiskLow:
 		return badge("stop grave", "Disk full")
-	case n.State != wire.MemberUp:
-		return badge("wait", codeLabel(n.State))
+	case n.Leaving:
+		return badge("wait", "Leaving")
 	case n.Draining:
 		return badge("wait", "Draining")
 	}

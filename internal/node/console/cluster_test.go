@@ -35,7 +35,7 @@ func TestLostNodeIsLeftWarnedOfAndRemoved(t *testing.T) {
 	w.wantAudit("remove", "", "burnt")
 	b.arrive(w.console+"cluster", "Cancel removal")
 	b.use("Set voters")
-	b.fill("voters", "1")
+	b.click("1 voter")
 	b.confirm("smaller")
 	w.wantAudit("replicas", "", "smaller")
 }

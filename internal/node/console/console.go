@@ -61,7 +61,7 @@ func (v *pageRequest) serve(name string) error {
 	case name == "login":
 		return v.login()
 	case name == "logout" && posted:
-		v.logout("")
+		v.logout()
 		return nil
 	case v.page == nil:
 		return reason.New(reason.NotFound, "check the URL", "the console has no such page")
@@ -70,7 +70,7 @@ func (v *pageRequest) serve(name string) error {
 	}
 	ctx, viewer, leave, err := v.gate.Enter(withToken(v.r, v.cookie(tokenCookie)), v.page.method)
 	if hasReason(err, reason.Unauthenticated) {
-		v.logout(v.Here())
+		v.askForLogin()
 		return nil
 	} else if err != nil {
 		return err
@@ -83,6 +83,9 @@ func (v *pageRequest) serve(name string) error {
 		}
 	}
 	switch {
+	case v.snapshot != nil && v.snapshot.Cluster.Removed:
+		v.showRemoved(posted)
+		return nil
 	case posted:
 		return v.submit(ctx)
 	case v.page.read == nil:
@@ -94,7 +97,11 @@ func (v *pageRequest) serve(name string) error {
 }
 
 func (v *pageRequest) show(ctx context.Context, status int) (err error) {
-	if v.view, err = v.page.read(ctx, v); err != nil {
+	v.view, err = v.page.read(ctx, v)
+	if stale, ok := errors.AsType[*staleFormError](err); ok {
+		v.view, err = nothingToDo(stale.title(), "%s", stale.text)
+	}
+	if err != nil {
 		return err
 	}
 	switch {
@@ -106,6 +113,16 @@ func (v *pageRequest) show(ctx context.Context, status int) (err error) {
 		v.render(status, v.page.name)
 	}
 	return nil
+}
+
+// showRemoved takes the place of every page on a node that has left its cluster.
+func (v *pageRequest) showRemoved(posted bool) {
+	status := http.StatusOK // an open page takes its refresh only with this status
+	if posted {
+		status = http.StatusGone
+	}
+	v.Title = "This node was removed"
+	v.render(status, "removed")
 }
 
 func hasReason(err error, code reason.Code) bool { return errors.Is(err, &reason.Error{Code: code}) }

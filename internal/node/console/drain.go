@@ -3,6 +3,7 @@ package console
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
@@ -11,7 +12,7 @@ import (
 // successors returns the members that can take over as the shard's leader.
 func successors(c *wire.Cluster, s *wire.ShardReplicas) []wire.Member {
 	return slices.DeleteFunc(slices.Clone(c.Members), func(m wire.Member) bool {
-		return m.State != wire.MemberUp || m.Draining || m.ID == s.Leader || !slices.Contains(s.Voters, m.ID)
+		return m.State != wire.MemberUp || m.Leaving || m.Draining || m.ID == s.Leader || !slices.Contains(s.Voters, m.ID)
 	})
 }
 
@@ -22,20 +23,26 @@ type nodeLoad struct {
 	replicas, movable, pinned int // a movable shard has a successor, a pinned one has none
 	needed                    int // shards that have no quorum without it
 	stopWarning               string
-	afterRemoval              wire.RemovalForecast
+	afterRemoval              wire.Forecast
 }
 
+// queriedNode returns the node that a form is about. The query may have its name, which is then replaced by its id.
 func (v *pageRequest) queriedNode(ctx context.Context) (nodeLoad, error) {
 	c, err := v.api.Cluster(ctx)
 	if err != nil {
 		return nodeLoad{}, err
 	}
-	name := v.Query.Get("node")
-	at := slices.IndexFunc(c.Members, func(m wire.Member) bool { return m.Name == name || m.ID == name })
-	if at < 0 {
-		return nodeLoad{}, reason.New(reason.UnknownMember, "choose one on the Cluster page", "the cluster has no node %.80q", name)
+	node := v.Query.Get("node")
+	name, _, isID := strings.Cut(node, "@")
+	at := slices.IndexFunc(c.Members, func(m wire.Member) bool { return m.Name == node || m.ID == node })
+	switch {
+	case at < 0 && isID:
+		return nodeLoad{}, v.gone("node", name, slices.ContainsFunc(c.Members, func(m wire.Member) bool { return m.Name == name }))
+	case at < 0:
+		return nodeLoad{}, reason.New(reason.UnknownMember, "choose one on the Cluster page", "the cluster has no node %.80q", node)
 	}
 	n := nodeLoad{Member: c.Members[at]}
+	v.Query.Set("node", n.ID)
 	n.needed, n.stopWarning = c.ShardsThatNeed(n.ID), c.StopWarning(n.ID)
 	n.afterRemoval = c.ForecastRemoval(n.ID)
 	for _, s := range c.Shards {
@@ -71,13 +78,13 @@ func previewDrain(ctx context.Context, v *pageRequest) (view, error) {
 
 func previewUndrain(ctx context.Context, v *pageRequest) (view, error) {
 	n, err := v.queriedNode(ctx)
-	if err == nil && !n.Draining && n.State != wire.MemberLeaving {
+	switch {
+	case n.Leaving:
+		return nothingToDo("Undrain "+n.Name, "It is being removed. You can cancel that on the Cluster page.")
+	case err == nil && !n.Draining:
 		return nothingToDo("Undrain "+n.Name, "It is not drained.")
 	}
-	f := &form{
-		Lead:   "The node takes its share of the work again. If it is being removed, the removal is canceled.",
-		Button: "Undrain " + n.Name,
-	}
+	f := &form{Lead: "The node takes its share of the work again.", Button: "Undrain " + n.Name}
 	f.Effects = []effect{countedEffect(n.replicas, "shard", "shards", "may be led by it again.")}
 	return view{Title: f.Button, Data: f}, err
 }
@@ -95,9 +102,12 @@ func (v *pageRequest) setDraining(ctx context.Context, draining bool, message, u
 	if err != nil {
 		return flash{}, err
 	}
-	after, err := v.api.DrainMember(ctx, v.Query.Get("node"), draining)
+	if n.Leaving && !draining { // the request would also cancel the removal
+		return flash{}, &staleFormError{text: n.Name + " is now being removed."}
+	}
+	after, err := v.api.DrainMember(ctx, n.ID, draining)
 	return flash{
 		Text: n.Name + message, More: after.Warning, Critical: after.Warning != "",
-		Undo: link(undo, "node", v.Query.Get("node"), "back", v.Back()),
+		Undo: link(undo, "node", n.ID, "back", v.Back()),
 	}, err
 }

@@ -63,6 +63,7 @@ var buttons = map[findings.Action]struct{ label, page, parameter string }{
 	findings.SetRate:         {"Declare rate…", "rate", "service"},
 	findings.Undrain:         {"Stop draining…", "undrain", "node"},
 	findings.RemoveNode:      {"Remove…", "remove-node", "node"},
+	findings.CancelRemoval:   {"Cancel removal…", "cancel-removal", "node"},
 	findings.SetReplicas:     {"Set voters…", "replicas", "to"},
 	findings.AcceptLoss:      {"Accept the loss…", "accept-loss", ""},
 	findings.ShowCluster:     {"See cluster", "cluster", "node"},

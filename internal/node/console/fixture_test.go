@@ -59,11 +59,17 @@ func newWorld(t *testing.T, nodes int, roles ...string) *world {
 
 func newWorldOf(t *testing.T, shards shard.Config, nodes int, roles ...string) *world {
 	t.Helper()
+	return newWorldWith(t, func(cfg *node.Config) { cfg.Node.Shard = shards }, nodes, roles...)
+}
+
+// newWorldWith is like newWorld, with a change to the settings of all nodes.
+func newWorldWith(t *testing.T, change func(*node.Config), nodes int, roles ...string) *world {
+	t.Helper()
 	w := &world{t: t, tokens: map[string]string{}}
 	cfg := node.Config{
 		HTTP: "127.0.0.1:0", Shards: uint32(nodes), Founders: map[string]string{},
 		Cluster: cluster.Config{LeaderTimeout: 15 * time.Second},
-		Node:    driver.Config{Shard: shards, LowSpace: func() bool { return false }},
+		Node:    driver.Config{Shard: shard.DefaultConfig(), LowSpace: func() bool { return false }},
 		History: history.Config{MaxAge: time.Hour},
 		Log:     replog.Config{OnFatal: func(err error) { panic(err) }},
 	}
@@ -88,6 +94,7 @@ func newWorldOf(t *testing.T, shards shard.Config, nodes int, roles ...string) *
 		cfg.Founders[fmt.Sprint("n", i)], err = freeport.Address()
 		testkit.NoError(t, err)
 	}
+	change(&cfg)
 	var opening errgroup.Group
 	for i := range nodes {
 		cfg.Name, cfg.Data = fmt.Sprint("n", i+1), t.TempDir()

@@ -2,6 +2,7 @@ package console
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"html/template"
 	"net/http"
@@ -17,6 +18,7 @@ type form struct {
 	First     template.HTML // a step that the operator should take first
 	Effects   []effect
 	Questions []question
+	Default   string // the value of the answer that is selected at first; may be empty
 	Fields    []field
 	Hidden    map[string]string
 	Button    string // empty if there is nothing to do; Lead then explains why
@@ -93,6 +95,9 @@ func (v *pageRequest) submit(ctx context.Context) error {
 		return err
 	}
 	t, err := v.act(ctx)
+	if stale, ok := errors.AsType[*staleFormError](err); ok {
+		t, err = flash{Text: stale.title() + ".", More: stale.text}, nil
+	}
 	switch {
 	case err != nil && v.page.read == nil:
 		return err

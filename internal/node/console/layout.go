@@ -14,14 +14,24 @@ type layoutData struct {
 	Search          bool // the page has the search box
 	Paused          bool // the cluster is paused after a restore
 	Node            string
-	Urgent          int    // number of critical findings
-	Open, Upgrading string // names of the nodes that are unprotected, and of those with --accept-plain
-	Failing         string // names of the services whose calls fail, separated by spaces; see flash.WhileFailing
-	Others          []otherConsole
+	Urgent          int            // number of critical findings
+	Open, Upgrading string         // names of the nodes that are unprotected, and of those with --accept-plain
+	Failing         string         // names of the services whose calls fail, separated by spaces; see flash.WhileFailing
+	Others          []otherConsole // the current page at the nodes that are up
 }
 
-// otherConsole is the current page at another node, for when this node stops responding.
+// otherConsole is a page at another node.
 type otherConsole struct{ Node, URL string }
+
+// otherConsoles returns the URL of a page at each of the other members that include selects.
+func otherConsoles(c *wire.Cluster, page string, include func(*wire.Member) bool) (others []otherConsole) {
+	for i := range c.Members {
+		if m := &c.Members[i]; (m.Name != c.Node || c.Removed) && m.HTTP != "" && include(m) {
+			others = append(others, otherConsole{m.Name, strings.TrimSuffix(m.HTTP, "/") + Path + page})
+		}
+	}
+	return others
+}
 
 type tab struct {
 	Name, Label string
@@ -34,6 +44,11 @@ func (v *pageRequest) Frame() (f layoutData) {
 		return f
 	}
 	f.Search, f.Live, f.Node = v.page.act == nil, v.page.act == nil && !v.static, v.snapshot.Cluster.Node
+	f.Others = otherConsoles(&v.snapshot.Cluster, v.Here(), func(m *wire.Member) bool { return m.State == wire.MemberUp })
+	if v.snapshot.Cluster.Removed { // its other pages are the same, and what it knows about the cluster is outdated
+		f.Search = false
+		return f
+	}
 	f.Paused = v.snapshot.Cluster.Held
 	for i := range pages {
 		if p := &pages[i]; p.tab != "" {
@@ -48,9 +63,6 @@ func (v *pageRequest) Frame() (f layoutData) {
 	nodes := map[string][]string{}
 	for _, m := range v.snapshot.Cluster.Members {
 		nodes[m.Protection] = append(nodes[m.Protection], m.Name)
-		if m.Name != f.Node && m.HTTP != "" && m.State != wire.MemberDown {
-			f.Others = append(f.Others, otherConsole{m.Name, strings.TrimSuffix(m.HTTP, "/") + Path + v.Here()})
-		}
 	}
 	var names []string
 	for i := range v.snapshot.Services {

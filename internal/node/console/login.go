@@ -6,6 +6,7 @@ import (
 	"net/url"
 
 	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/text/input"
 )
 
@@ -66,17 +67,29 @@ func (v *pageRequest) storeToken(pasted string) error {
 	return nil
 }
 
-// logout deletes the token cookie and redirects to the login page, which returns to back after a login.
-func (v *pageRequest) logout(back string) {
-	if v.HasToken() {
-		v.setCookie(tokenCookie, "")
+// askForLogin deletes a token cookie that is no longer valid, and redirects to the login page, which returns here.
+func (v *pageRequest) askForLogin() {
+	v.setCookie(tokenCookie, "")
+	Redirect(v.w, link("login", "back", v.Here()))
+}
+
+// logout deletes the token cookie. A node cannot delete the cookies of other addresses, so the page links to the other nodes.
+func (v *pageRequest) logout() {
+	v.Title = "You are logged out"
+	if ctx, _, leave, err := v.gate.Enter(withToken(v.r, v.cookie(tokenCookie)), pages[0].method); err == nil {
+		defer leave()
+		if c, err := v.api.Cluster(ctx); err == nil {
+			v.Data = otherConsoles(&c, "", func(*wire.Member) bool { return true })
+		}
 	}
-	Redirect(v.w, link("login", "back", back))
+	v.setCookie(tokenCookie, "")
+	v.loggedOut = true
+	v.render(http.StatusOK, "logout")
 }
 
 // HasToken reports whether the viewer has a token cookie. The console can end such a login, but not one that
 // uses a client certificate.
-func (v *pageRequest) HasToken() bool { return v.cookie(tokenCookie) != "" }
+func (v *pageRequest) HasToken() bool { return !v.loggedOut && v.cookie(tokenCookie) != "" }
 
 // Unencrypted reports whether a token would cross a network unencrypted.
 func (v *pageRequest) Unencrypted() bool {

@@ -106,6 +106,7 @@ func TestActionsNeedTheirRoleAndOrigin(t *testing.T) {
 		"remove?service=bank-b", "resolve", "drain?node=n1", "undrain?node=n1", "transfer?shard=0",
 		"retry?branch=1&id=" + ids[0], "drop?branch=1&id=" + ids[0], "repair?branch=2&id=" + ids[0], "release?back=cluster",
 		"republish?branch=1&id=" + ids[0], "rate?service=bank-b", "accept-loss?back=cluster", "remove-node?node=n1", "replicas?to=1",
+		"cancel-removal?node=n1",
 	} {
 		for _, form := range []url.Values{nil, form} {
 			if r := w.request(page, form); !strings.HasPrefix(r.header.Get("Location"), "login?") {

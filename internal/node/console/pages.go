@@ -9,6 +9,7 @@ type page struct {
 	method    string // API method that supplies the page's access rule and its name in the audit log
 	tab       string // label in the top bar; empty if the page has no tab
 	parentTab string // for a page without a tab, the page whose tab is highlighted
+	removes   string // for a form that removes its subject, the kind of that subject
 
 	read func(ctx context.Context, v *pageRequest) (view, error)
 	// act, if set, makes the page a form, and read then builds its preview. If read is nil, the action
@@ -41,7 +42,7 @@ var pages = []page{
 	{name: "ask", method: "WakeService", act: wakeService},
 	{name: "address", method: "PutService", parentTab: "services", read: previewAddress, act: changeAddress},
 	{name: "rate", method: "PutService", parentTab: "services", read: previewRate, act: setRate},
-	{name: "remove", method: "DeleteService", parentTab: "services", read: previewRemove, act: remove},
+	{name: "remove", method: "DeleteService", parentTab: "services", removes: "service", read: previewRemove, act: remove},
 	{name: "remove-instance", method: "RemoveInstance", parentTab: "services", read: previewRemoveInstance, act: removeInstance},
 	{name: "settle", method: "SettleBranch", parentTab: "transactions", read: previewSettle, act: settle},
 	{name: "retry", method: "RetryBranch", act: retry},
@@ -54,7 +55,8 @@ var pages = []page{
 	{name: "accept-loss", method: "AcceptHistoryLoss", parentTab: "cluster", read: previewAcceptLoss, act: acceptLoss},
 	{name: "drain", method: "DrainNode", parentTab: "cluster", read: previewDrain, act: drain},
 	{name: "undrain", method: "UndrainNode", parentTab: "cluster", read: previewUndrain, act: undrain},
-	{name: "remove-node", method: "RemoveNode", parentTab: "cluster", read: previewRemoveNode, act: removeNode},
+	{name: "remove-node", method: "RemoveNode", parentTab: "cluster", removes: "node", read: previewRemoveNode, act: removeNode},
+	{name: "cancel-removal", method: "UndrainNode", parentTab: "cluster", read: previewCancelRemoval, act: cancelRemoval},
 	{name: "replicas", method: "SetReplicas", parentTab: "cluster", read: previewReplicas, act: setReplicas},
 	{name: "transfer", method: "TransferShard", parentTab: "cluster", read: previewTransfer, act: transfer},
 }

@@ -11,7 +11,7 @@ import (
 func formatRate(rate float64) string { return strconv.FormatFloat(rate, 'f', -1, 64) }
 
 func previewRate(ctx context.Context, v *pageRequest) (view, error) {
-	s, err := v.api.Service(ctx, v.Query.Get("service"))
+	s, err := v.formService(ctx)
 	if err != nil {
 		return view{}, err
 	}
@@ -28,7 +28,11 @@ func setRate(ctx context.Context, v *pageRequest) (flash, error) {
 	if err != nil {
 		return flash{}, reason.New(reason.InvalidField, "enter one such as 50 or 0.5", "%.40q is not a number", v.Typed("rate"))
 	}
-	name := v.Query.Get("service")
+	s, err := v.formService(ctx)
+	if err != nil {
+		return flash{}, err
+	}
+	name := s.Name
 	_, err = v.api.PutService(ctx, wire.ServiceSpec{Name: name, CallsPerSecond: &rate})
 	if rate == 0 {
 		return flash{Text: name + " has no declared rate."}, err

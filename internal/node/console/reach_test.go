@@ -66,7 +66,7 @@ func (b *tab) explore(root string, reached map[string]bool) {
 // A new form needs a link, and a state here in which that link appears.
 func TestEveryFormIsReachedFromTheFirstPage(t *testing.T) {
 	t.Parallel()
-	troubled := newWorldOf(t, withoutLeases(), 3)
+	troubled := newWorldOf(t, withoutLeases(), 4)
 	troubled.instances("pods")
 	troubled.service("stock").answer("commit", 409, `{"outcome":"rolled_back"}`)
 	troubled.submit("hazard", op("stock", "k"))
@@ -76,12 +76,13 @@ func TestEveryFormIsReachedFromTheFirstPage(t *testing.T) {
 	troubled.submit("active", op("bank", "k"))
 	_, err := troubled.DrainMember(t.Context(), "n3", true)
 	testkit.NoError(t, err)
+	troubled.startRemoval("n4")
 
 	restored := newWorld(t, 1)
 	restored.restorePaused()
 
 	b, reached := newTab(t), map[string]bool{}
-	b.arrive(troubled.console+"cluster", "Stop draining", "Change leader")
+	b.arrive(troubled.console+"cluster", "Stop draining", "Change leader", "Cancel removal")
 	b.arrive(troubled.console, "failing to end a reservation", "did not end a transaction as decided")
 	b.explore(troubled.console, reached)
 	b.arrive(restored.console, "Idempotency keys may have been lost")

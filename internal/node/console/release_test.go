@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"log/slog"
 	"net/http"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -61,6 +62,9 @@ func TestHeldClusterIsReleasedAndRestoredTransactionsAreResolved(t *testing.T) {
 	b := newTab(t)
 	b.arrive(w.console, "The cluster is paused after a restore", "2 transactions were undecided in the backup")
 	b.inspect("held")
+	if ways := b.text("#restored- .ways"); !regexp.MustCompile(`assent recovery list.*Resolve all`).MatchString(ways) {
+		t.Errorf("the remedies do not begin with the recovery list: %s", ways)
+	}
 	b.use("Resolve all")
 	b.see("2 restored transactions have not ended yet")
 	b.use("Go back")
@@ -80,7 +84,7 @@ func TestHeldClusterIsReleasedAndRestoredTransactionsAreResolved(t *testing.T) {
 	b.arrive(w.console+"resolve?service=pay", "There are no open hazards here")
 	b.open(w.console)
 	b.use("Resolve all")
-	b.see("Resolve 2 transactions", "2 were undecided in the backup", "1 has held after-commit actions")
+	b.see("Resolve 2 transactions", "First run assent recovery list", "2 were undecided in the backup", "1 has held after-commit actions")
 	b.inspect("resolve-restored")
 	b.click("Run them")
 	b.confirm("compared")

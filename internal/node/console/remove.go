@@ -12,7 +12,7 @@ import (
 const removeTimeout = 3 * time.Second
 
 func previewRemove(ctx context.Context, v *pageRequest) (view, error) {
-	s, err := v.api.Service(ctx, v.Query.Get("service"))
+	s, err := v.formService(ctx)
 	if err != nil {
 		return view{}, err
 	}
@@ -30,6 +30,9 @@ func previewRemove(ctx context.Context, v *pageRequest) (view, error) {
 }
 
 func remove(ctx context.Context, v *pageRequest) (flash, error) {
+	if _, err := v.formService(ctx); err != nil {
+		return flash{}, err
+	}
 	brief, cancel := context.WithTimeout(ctx, removeTimeout)
 	defer cancel()
 	name := v.Query.Get("service")

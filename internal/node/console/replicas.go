@@ -5,6 +5,7 @@ import (
 	"context"
 	"strconv"
 
+	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 )
 
@@ -13,22 +14,31 @@ func previewReplicas(ctx context.Context, v *pageRequest) (view, error) {
 	if err != nil {
 		return view{}, err
 	}
+	q := question{Name: "voters", Text: "How many voters should each shard have?"}
+	for n := 1; n <= txn.MaxVoters; n += 2 {
+		label := count(n, "voter", "voters")
+		if n == c.Replicas {
+			label += ", as now"
+		}
+		q.Answers = append(q.Answers, answer{strconv.Itoa(n), label, c.ForecastReplicas(n).Text})
+	}
 	return view{Title: "Set the number of voters", Data: &form{
-		Lead: "Each shard is meant to have " + count(c.Replicas, "voter", "voters") + " now. " +
-			"Three tolerate one failure, and five tolerate two. With one, the loss of a node loses its shards.",
+		Lead: "A shard works as long as a majority of its voters are up.",
 		Effects: []effect{
 			countedEffect(len(c.Shards), "shard gains or loses", "shards gain or lose", "voters, one at a time and as far as there are nodes."),
 		},
-		Fields: []field{{Name: "voters", Label: "Voters per shard", Value: cmp.Or(v.Query.Get("to"), strconv.Itoa(c.Replicas))}},
-		Button: "Set voters",
+		Questions: []question{q}, Default: cmp.Or(v.Query.Get("to"), strconv.Itoa(c.Replicas)), Button: "Set voters",
 	}}, nil
 }
 
 func setReplicas(ctx context.Context, v *pageRequest) (flash, error) {
 	n, err := strconv.Atoi(v.Typed("voters"))
 	if err != nil {
-		return flash{}, reason.New(reason.InvalidField, "enter one such as 3", "%.40q is not a whole number", v.Typed("voters"))
+		return flash{}, reason.New(reason.InvalidField, "choose one", "the number of voters is missing")
 	}
-	_, err = v.api.SetReplicas(ctx, n)
-	return flash{Text: "Each shard gets " + count(n, "voter.", "voters."), More: "The change continues in the background."}, err
+	after, err := v.api.SetReplicas(ctx, n)
+	return flash{
+		Text: "Each shard is meant to have " + count(n, "voter.", "voters."),
+		More: cmp.Or(after.Warning, "The change continues in the background."), Critical: after.Warning != "",
+	}, err
 }

@@ -16,11 +16,12 @@ import (
 type pageRequest struct {
 	*Console
 	view
-	w        http.ResponseWriter
-	r        *http.Request
-	page     *page
-	snapshot *findings.Snapshot // nil unless the viewer has read access
-	static   bool               // the page searches the history, which is too costly to repeat every few seconds
+	w         http.ResponseWriter
+	r         *http.Request
+	page      *page
+	snapshot  *findings.Snapshot // nil unless the viewer has read access
+	static    bool               // the page searches the history, which is too costly to repeat every few seconds
+	loggedOut bool               // this response deletes the token cookie
 
 	Query      url.Values
 	Now        time.Time
@@ -47,7 +48,7 @@ func (v *pageRequest) Root() string {
 	return strings.Repeat("../", strings.Count(strings.TrimPrefix(v.r.URL.EscapedPath(), Path), "/"))
 }
 
-// Form returns the URL of a form that redirects back to the current page: Form("drain", "node", name).
+// Form returns the URL of a form that redirects back to the current page: Form("drain", "node", id).
 // The forms and their parameters are:
 //
 //	ask (POST only), address, rate, remove  service
@@ -57,7 +58,8 @@ func (v *pageRequest) Root() string {
 //	repair                                  id and branch
 //	rollback                                id
 //	resolve                                 id, service, state=restored, or nothing for all
-//	drain, undrain, remove-node             node
+//	drain, undrain                          node
+//	remove-node, cancel-removal             node
 //	transfer                                shard
 //	replicas                                optionally to
 //	release, accept-loss

@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/assent-tx/assent/internal/protocol/wire"
@@ -90,8 +91,19 @@ func instanceLabel(name string) string {
 	return "instance " + name
 }
 
+// serviceOfInstance is like formService, but also ends the form if its instance has registered again since the preview.
+func (v *pageRequest) serviceOfInstance(ctx context.Context) (wire.Service, error) {
+	s, err := v.formService(ctx)
+	for _, instance := range s.Instances {
+		if err == nil && instance.Name == v.Query.Get("instance") && !v.pin("updated", strconv.FormatInt(instance.Updated.UnixMilli(), 10)) {
+			err = &staleFormError{text: "That instance of " + s.Name + " has registered again since you opened the form."}
+		}
+	}
+	return s, err
+}
+
 func previewRemoveInstance(ctx context.Context, v *pageRequest) (view, error) {
-	s, err := v.api.Service(ctx, v.Query.Get("service"))
+	s, err := v.serviceOfInstance(ctx)
 	if err != nil {
 		return view{}, err
 	}
@@ -110,6 +122,9 @@ func previewRemoveInstance(ctx context.Context, v *pageRequest) (view, error) {
 }
 
 func removeInstance(ctx context.Context, v *pageRequest) (flash, error) {
+	if _, err := v.serviceOfInstance(ctx); err != nil {
+		return flash{}, err
+	}
 	at := wire.InstanceRef{Service: v.Query.Get("service"), Instance: v.Query.Get("instance")}
 	_, err := v.api.RemoveInstance(ctx, at)
 	return flash{Text: "You removed " + instanceLabel(at.Instance) + " of " + at.Service + "."}, err

@@ -23,7 +23,7 @@ func (v *pageRequest) nextLeader(ctx context.Context) (shard uint32, q question,
 		if strconv.Itoa(int(s.Shard)) == v.Query.Get("shard") {
 			q = question{Name: "to", Text: "Which node should lead it?"}
 			for _, m := range successors(&c, &s) {
-				q.Answers = append(q.Answers, answer{m.Name, m.Name, "Leads " + count(leads[m.ID], "shard", "shards") + " now."})
+				q.Answers = append(q.Answers, answer{m.ID, m.Name, "Leads " + count(leads[m.ID], "shard", "shards") + " now."})
 			}
 			return s.Shard, q, nil
 		}
@@ -57,5 +57,6 @@ func transfer(ctx context.Context, v *pageRequest) (flash, error) {
 		return flash{}, err
 	}
 	after, err := v.api.TransferShard(ctx, shard, to)
-	return flash{Text: strings.TrimSpace(fmt.Sprintf("Leadership of shard %d is transferred to %s. %s", shard, to, after.Warning))}, err
+	name, _, _ := strings.Cut(to, "@")
+	return flash{Text: strings.TrimSpace(fmt.Sprintf("Leadership of shard %d is transferred to %s. %s", shard, name, after.Warning))}, err
 }

@@ -46,6 +46,7 @@ func TestAdviceSuggestsOnlyApplicableCommands(t *testing.T) {
 		"a node with the name of its replacement": {
 			func(w *world) { w.vitals[1].Diverged, w.cluster.Members[0].Name = true, "n2" }, "assent cluster remove n2@2", "assent cluster remove n2@1",
 		},
+		"a node whose name a replacement may take": {func(w *world) { w.stop(1) }, "assent cluster remove n2@2", "assent cluster drain"},
 		"no leader": {
 			func(w *world) { w.vitals[1].Diverged, w.cluster.Shards[0].Leader = true, "" }, "assent cluster status", "assent cluster remove",
 		},

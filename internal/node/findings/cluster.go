@@ -52,7 +52,7 @@ func (s *Snapshot) clusterFindings() (all []Finding) {
 	case len(s.Missing) > 0 && !s.onlyIsolatedNodesMissing():
 		all = append(all, s.incomplete())
 	}
-	return slices.Concat(all, s.replicasDisagree(), s.votersMissing(), s.unprotected())
+	return slices.Concat(all, s.replicasDisagree(), s.votersMissing(), s.removalsWaiting(), s.unprotected())
 }
 
 func (s *Snapshot) noLeader(down []string) Finding {
@@ -119,14 +119,12 @@ func (s *Snapshot) nodeDown(m *wire.Member) Finding {
 		NotAffected: "No decision is lost.", Outlook: "It catches up automatically when it returns.",
 		Remedies: []Remedy{
 			showClusterRemedy("It is down", "Start it. If it is running, check its network connection."),
-			{
-				Case:    "It is permanently gone",
-				Advice:  "Add a new node, then remove " + target + ".",
-				Command: "assent cluster remove " + target,
-				Action:  RemoveNode,
-				Target:  target,
-			},
+			removeNodeRemedy(m, "It is permanently gone", "Add a new node, then remove "+target+"."),
 		},
+	}
+	if m.Leaving {
+		f.Outlook = "It is being removed, which clears this."
+		f.Remedies = []Remedy{showClusterRemedy("It stays listed", "Check that the other nodes are up, and can take its replicas.")}
 	}
 	if !f.Since.IsZero() {
 		f.Cause = "Node " + target + " has been down for " + s.age(f.Since)

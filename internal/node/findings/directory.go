@@ -55,9 +55,7 @@ func (s *Snapshot) directoryGone(m *wire.Member) Finding {
 		return f
 	}
 	f.NotAffected = "The other nodes have the data."
-	f.Remedies = append(f.Remedies, Remedy{
-		Case: "It is lost", Advice: "Stop the node and remove it. Then start it with an empty directory and --join.",
-		Command: "assent cluster remove " + node, Action: RemoveNode, Target: node,
-	})
+	f.Remedies = append(f.Remedies,
+		removeNodeRemedy(m, "It is lost", "Stop the node and remove it. Then start it with an empty directory and --join."))
 	return f
 }

@@ -12,6 +12,9 @@ var severityRank = map[Severity]int{Critical: 2, Warning: 1}
 // find derives the findings from the snapshot. They are sorted by severity, then by the number of affected
 // transactions, then by age.
 func (s *Snapshot) find() []Finding {
+	if s.Cluster.Removed {
+		return []Finding{s.nodeRemoved()}
+	}
 	w := newWaits(s.Waits)
 	all := s.serviceFindings(w) // must precede queueFindings, which skips the queues that these findings explain
 	all = slices.Concat(all, s.queueFindings(w), s.instanceFindings(), s.agentsDown(), s.checksFailing(), s.checksStarved(),

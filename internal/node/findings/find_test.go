@@ -537,6 +537,19 @@ var cases = []struct {
 		w.vitals[0].DirectoryGone, w.cluster.Shards[0].Leader = true, ""
 	}},
 	{"a single node", "", "", func(w *world) { w.sized(1, 1, 3) }},
+	{"one node is left of several", "warning voters_missing", "Add 2 nodes.", func(w *world) { w.sized(1, 1, 3); w.cluster.HadPeers = true }},
+	{"one node is left, as intended", "", "", func(w *world) { w.sized(1, 1, 1); w.cluster.HadPeers = true }},
+	{"a node is leaving", "", "", func(w *world) { w.cluster.Members[1].Leaving = true }},
+	{"a leaving node is down", "warning node_down n2", "It is being removed", func(w *world) { w.stop(1); w.cluster.Members[1].Leaving = true }},
+	{"a removal waits", "warning node_down n3, warning removal_waiting n2", "waits, because n3 is down", func(w *world) {
+		w.stop(2)
+		w.cluster.Members[1].Leaving, w.cluster.Members[1].RemovalObstacle = true, "n3 is down"
+	}},
+	{"this node was removed", "warning node_removed n1", "assent status --url http://n3", func(w *world) {
+		w.stop(1)
+		w.cluster.Members[2].HTTP = "http://n3"
+		w.cluster.Removed, w.cluster.Members = true, w.cluster.Members[1:]
+	}},
 	{"a second node has joined", "notice voters_missing", "Add 1 node.", func(w *world) { w.sized(2, 1, 3) }},
 	{"a node is joining", "notice node_down n4", "", func(w *world) {
 		w.cluster.Members = append(w.cluster.Members, wire.Member{ID: "n4@4", Name: "n4", State: "down"})

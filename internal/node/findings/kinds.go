@@ -49,6 +49,8 @@ const (
 	Restored           Kind = "restored"
 	NoLeader           Kind = "no_leader"
 	NodeDown           Kind = "node_down"
+	NodeRemoved        Kind = "node_removed"
+	RemovalWaiting     Kind = "removal_waiting"
 	NodeImpaired       Kind = "node_impaired"
 	NodeCannotCall     Kind = "node_cannot_call"
 	NodeDiverged       Kind = "node_diverged"
@@ -275,6 +277,14 @@ var kinds = map[Kind]kindRow{
 	NodeDown: {
 		alert: "AssentNodeDown", scope: aNode, delays: delays{Warning: measured, Notice: 15 * time.Minute},
 		summary: "Node %s has no vote yet, and is not responding",
+	},
+	NodeRemoved: {
+		alert: "AssentNodeRemoved", scope: ownNode, delays: delays{Warning: 15 * time.Minute},
+		summary: "%s was removed from the cluster, but is still running",
+	},
+	RemovalWaiting: {
+		alert: "AssentRemovalWaiting", scope: aNode, delays: delays{Warning: 15 * time.Minute},
+		summary: "The removal of node %s waits for other nodes",
 	},
 	NodeImpaired: {
 		alert: "AssentNodeImpaired", scope: ownNode, delays: delays{Critical: time.Minute, Warning: time.Minute},

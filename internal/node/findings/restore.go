@@ -56,10 +56,11 @@ func (s *Snapshot) restored() []Finding {
 					"and after-commit actions are held unless a check has confirmed them.",
 			},
 		},
-		Remedies: []Remedy{followRecoveryList},
+		Remedies: []Remedy{followRecoveryList, {
+			Case: "You have done what every entry says", Advice: "Resolve them. That cannot be undone.", Action: ResolveRestored,
+		}},
 	}
 	f.Affected = append(f.Affected, s.queuedBehindHeld(list)...)
-	f.Remedies[0].Action = ResolveRestored
 	return []Finding{f}
 }
 

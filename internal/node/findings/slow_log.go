@@ -43,7 +43,7 @@ func (s *Snapshot) logSlow(v *wire.Vitals) []Finding {
 			Advice:  "Move leadership to them.",
 			Command: "assent cluster drain " + node,
 			Action:  Drain,
-			Target:  node,
+			Target:  v.Member,
 		})
 	}
 	return []Finding{f}

@@ -7,19 +7,19 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// shardsMissingVoters returns the shards that have fewer voters than they should. A single node is not expected to
-// have more, and the voters of a shard without a leader may be unknown.
+// shardsMissingVoters returns the shards that have fewer voters than they should. A node that never had peers is not
+// expected to have more, and the voters of a shard without a leader may be unknown.
 func shardsMissingVoters(c *wire.Cluster) (shards []wire.ShardReplicas) {
 	for _, r := range c.Shards {
-		if len(c.Members) > 1 && !leaderless(r) && len(r.Voters) > 0 && len(r.Voters) < c.Replicas {
+		if (len(c.Members) > 1 || c.HadPeers) && !leaderless(r) && len(r.Voters) > 0 && len(r.Voters) < c.Replicas {
 			shards = append(shards, r)
 		}
 	}
 	return shards
 }
 
-// votersMissing is a warning only if a shard is left with two voters, which both must run. A growing cluster never
-// rests there, because the balancer keeps one voter until it can add two.
+// votersMissing is a warning only if a shard is left with two voters, which both must run, or if one node is left of
+// several. A growing cluster never rests at two, because the balancer keeps one voter until it can add two.
 func (s *Snapshot) votersMissing() []Finding {
 	var shards []string
 	want, fewest := s.Cluster.Replicas, s.Cluster.Replicas
@@ -44,7 +44,7 @@ func (s *Snapshot) votersMissing() []Finding {
 		}
 	}
 	f.Remedies = s.unavailableNodeRemedies()
-	if usable := nodes - len(f.Remedies); fewest == 2 && usable <= fewest {
+	if usable := nodes - len(f.Remedies); fewest == 2 && usable <= fewest || nodes == 1 {
 		f.Severity = Warning
 	}
 	if nodes < want {

@@ -291,7 +291,7 @@ func theCluster() wire.Cluster {
 		Members: []wire.Member{
 			{ID: a, Name: "n1", Peer: "127.0.0.1:7102", HTTP: "http://127.0.0.1:7070", GRPC: "127.0.0.1:7071", State: "up", Level: 2},
 			{ID: b, Name: "n2", Peer: "127.0.0.1:7202", HTTP: "http://127.0.0.1:7270", State: "down", Draining: true, Level: 2},
-			{ID: c, Name: "n3", State: "leaving", Level: 1},
+			{ID: c, Name: "n3", State: "up", Leaving: true, Level: 1},
 		},
 		Shards: []wire.ShardReplicas{
 			{Shard: 0, Leader: a, Term: 1<<32 + 5, Voters: []string{a, b}, Learners: []string{c}},

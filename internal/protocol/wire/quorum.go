@@ -1,18 +1,23 @@
 package wire
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 )
 
 // ShardsThatNeed returns the number of shards in which the member votes, and whose other voters are too few for a quorum.
-// A voter that is being removed does not count, because its state does not say whether it is up.
-func (c *Cluster) ShardsThatNeed(member string) (n int) {
+func (c *Cluster) ShardsThatNeed(member string) int { return c.shardsThatStop(member, isUp) }
+
+func isUp(m *Member) bool { return m.State == MemberUp }
+
+// shardsThatStop returns the number of shards in which the member votes, and in which too few other voters keep running.
+func (c *Cluster) shardsThatStop(member string, keepsRunning func(*Member) bool) (n int) {
 	for _, s := range c.Shards {
 		others := 0
-		for _, m := range c.Members {
-			if m.ID != member && m.State == MemberUp && slices.Contains(s.Voters, m.ID) {
+		for i := range c.Members {
+			if m := &c.Members[i]; m.ID != member && keepsRunning(m) && slices.Contains(s.Voters, m.ID) {
 				others++
 			}
 		}
@@ -23,27 +28,37 @@ func (c *Cluster) ShardsThatNeed(member string) (n int) {
 	return n
 }
 
-// StopWarning says why the member must not be stopped now, or returns "" if every shard has a quorum without it.
+// StopWarning says why the member must not be stopped now, or not together with the members that are drained or leaving, and
+// so about to stop. It returns "" if every shard has a quorum without them.
 func (c *Cluster) StopWarning(member string) string {
-	needed := c.ShardsThatNeed(member)
-	if needed == 0 {
-		return ""
-	}
-	name, absent := member, []string{}
+	name := member
+	var down, stopping, why []string
 	for _, m := range c.Members {
-		if m.ID == member {
+		switch {
+		case m.ID == member:
 			name = m.Name
-		} else if m.State != MemberUp {
-			absent = append(absent, m.Name+" is "+string(m.State))
+		case m.State != MemberUp:
+			down = append(down, m.Name+" is down")
+		case m.Leaving:
+			stopping, why = append(stopping, m.Name), append(why, m.Name+" is being removed.")
+		case m.Draining:
+			stopping, why = append(stopping, m.Name), append(why, m.Name+" is drained too.")
 		}
 	}
-	cause := "there are too few voters"
-	if len(absent) > 0 {
-		cause = strings.Join(absent, " and ")
+	if n := c.ShardsThatNeed(member); n > 0 {
+		return fmt.Sprintf("The quorum needs %s, because %s. Stopping %s now stops %s, even after a drain.",
+			name, cmp.Or(strings.Join(down, " and "), "there are too few voters"), name, c.describeShards(n))
 	}
-	effect := "the cluster"
-	if needed < len(c.Shards) {
-		effect = fmt.Sprintf("%d of %d shards", needed, len(c.Shards))
+	if n := c.shardsThatStop(member, func(m *Member) bool { return isUp(m) && !m.Draining && !m.Leaving }); n > 0 {
+		return fmt.Sprintf("%s Stopping %s as well as %s stops %s.",
+			strings.Join(why, " "), name, strings.Join(stopping, " and "), c.describeShards(n))
 	}
-	return fmt.Sprintf("The quorum needs %s, because %s. Stopping %s now stops %s, even after a drain.", name, cause, name, effect)
+	return ""
+}
+
+func (c *Cluster) describeShards(n int) string {
+	if n < len(c.Shards) {
+		return fmt.Sprintf("%d of %d shards", n, len(c.Shards))
+	}
+	return "the cluster"
 }

@@ -210,6 +210,7 @@ func TestSurvivorWithAnUncommittedTailIsRestored(t *testing.T) {
 	o.await("txn get "+transfer+restored, 0, "STATE aborting", "assent txn resolve "+transfer)
 	o.await("txn get "+mail+restored, 0, "STATE committed")
 	o.await("txn resolve --restored --note checked --after-commit run"+restored, 0)
+	o.await("status"+restored, 1, "only 1 of 3 voters", "Add 2 nodes", "assent cluster add")
 	testkit.EventuallyContext(o.ctx, t, func() error { return services.shows(`map[credit:rolled_back debit:rolled_back] ["receipt"]`) })
 }
 

@@ -83,10 +83,18 @@ function outdated(why) {
   return why;
 }
 
+/** Loads the page again without repeating a POST. After a logout, this replaces its data with the login page. */
+function reload() {
+  location.replace(location.pathname + location.search);
+}
+
 /** @returns {Promise<string>} why the page was not refreshed; empty if there is nothing to report */
 async function load() {
   const answer = await fetch(location.href, { headers: { "Assent-Refresh": "1" }, signal: AbortSignal.timeout(PATIENCE_MS) });
-  if (answer.redirected) return "You are no longer logged in. Reload to log in again.";
+  if (answer.redirected) {
+    reload();
+    return "You are no longer logged in.";
+  }
   const page = new DOMParser().parseFromString(await answer.text(), "text/html");
   if (!answer.ok || !page.body.hasAttribute("data-live")) {
     return outdated(page.getElementById("error")?.textContent ?? `The node responded with status ${answer.status}.`);
@@ -123,6 +131,11 @@ if (document.body.hasAttribute("data-live")) {
     document.addEventListener(type, (event) => (pressed = event.buttons === 1));
   }
 }
+
+// A logout also clears the other tabs, including those that are hidden or do not refresh.
+const logouts = new BroadcastChannel(`logout ${new URL(".", import.meta.url).pathname}`);
+if (document.getElementById("logged-out")) logouts.postMessage(null);
+else if (document.querySelector("[action$=logout]")) logouts.addEventListener("message", reload);
 
 // An action may take seconds. Ignore a second click, which would cancel and restart it.
 document.addEventListener("submit", (event) => {
