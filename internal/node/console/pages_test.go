@@ -287,7 +287,7 @@ func TestClusterPageShowsNodeAndQuorumLoss(t *testing.T) {
 	b := newTab(t)
 	b.arrive(w.console+"cluster", "Every shard has a leader. All 3 nodes are up", "up to date", "Change leader", "Drain", "rack-3")
 	testkit.NoError(t, w.nodes[2].Close())
-	b.see("Every shard has a leader. 1 of 3 nodes is down. If another fails, 3 shards may stop")
+	b.see("Every shard has a leader. 1 of 3 nodes is down: n3. If another fails, 3 shards may stop")
 	w.service("bank")
 	b.await(`/n3\s+down, \d+ entr(y|ies) behind/.test(document.getElementById("shard-0").innerText)`)
 	b.inspect("cluster")
