@@ -51,7 +51,8 @@ func TestAdvisedCommandsParse(t *testing.T) {
 	if len(commands) < 20 {
 		t.Fatalf("found only %d commands", len(commands))
 	}
-	placeholders := strings.NewReplacer("OUTCOME", "committed", "RUN_OR_DROP", "run", "FILE", "advice_test.go", "FOLDER", ".", "%d", "1", "-second N", "-second 1", " --help", "")
+	placeholders := strings.NewReplacer("OUTCOME", "committed", "RUN_OR_DROP", "run", "FILE", "advice_test.go", "FOLDER", ".", "%d", "1", "-second N", "-second 1", " --help", "",
+		"--url x", "--url http://127.0.0.1:7070")
 	for _, command := range commands {
 		args := strings.Fields(placeholders.Replace(command))
 		cmd, err := kong.New(&cli{Agent: agentCmd{Databases: agentCommands(databases)}}, config.Flags(databases...), config.Groups, withoutOtherCommands(args))
