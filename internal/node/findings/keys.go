@@ -64,8 +64,9 @@ func keysOutgrow(v *wire.Vitals) []Finding {
 				Advice: "A million keys need 37 MB of disk space, and 8 to 16 MB of --memory-limit.",
 			},
 			{
-				Case:   "Clients stop retrying sooner",
-				Advice: "Lower --key-period on every node, and restart them. That frees room after a 24th of the new period, or an hour at most.",
+				Case: "Clients stop retrying sooner",
+				Advice: "Lower --key-period on every node, and restart them. " +
+					"That frees room after a 24th of the new period, or an hour at most.",
 			},
 		},
 	}

@@ -25,7 +25,8 @@ func (p *problem) allowForRepeat(verb string, attempts []string) {
 		return
 	}
 	// There is no retry delay, because HTTP libraries would then resend a request that may have neither an id nor a key.
-	p.err = reason.New(reason.OutcomeUnknown, "resend a submission or a begin only with its id or idempotency key; otherwise it can run twice",
+	p.err = reason.New(reason.OutcomeUnknown,
+		"resend a submission or a begin only with its id or idempotency key; otherwise it can run twice",
 		"a proxy has repeated the request, and an earlier attempt may have taken effect; this attempt got %s: %s", code, p.err.Message)
 	p.err.Details = map[string]string{"rejection": string(code)}
 	p.code = wireCodes[reason.OutcomeUnknown]
