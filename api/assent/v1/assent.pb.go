@@ -5794,7 +5794,9 @@ type Declaration struct {
 	Params map[string]string `protobuf:"bytes,1,rep,name=params,proto3" json:"params,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Lock templates, whose keys may contain {parameter}. Over REST, a plain string is an exclusive
 	// lock. Absent: the operation locks the whole service.
-	Locks         []*Lock `protobuf:"bytes,2,rep,name=locks,proto3" json:"locks,omitempty"`
+	Locks []*Lock `protobuf:"bytes,2,rep,name=locks,proto3" json:"locks,omitempty"`
+	// The operation writes although all its keys are shared, so its step is not read_only.
+	Writes        bool `protobuf:"varint,3,opt,name=writes,proto3" json:"writes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5841,6 +5843,13 @@ func (x *Declaration) GetLocks() []*Lock {
 		return x.Locks
 	}
 	return nil
+}
+
+func (x *Declaration) GetWrites() bool {
+	if x != nil {
+		return x.Writes
+	}
+	return false
 }
 
 // How to call an action.
@@ -9945,10 +9954,11 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\v2\x11.assent.v1.ActionR\x05value:\x028\x01\x1aU\n" +
 	"\x0fOperationsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12,\n" +
-	"\x05value\x18\x02 \x01(\v2\x16.assent.v1.DeclarationR\x05value:\x028\x01J\x04\b\x11\x10\x12R\x0frequire_outcome\"\xab\x01\n" +
+	"\x05value\x18\x02 \x01(\v2\x16.assent.v1.DeclarationR\x05value:\x028\x01J\x04\b\x11\x10\x12R\x0frequire_outcome\"\xc3\x01\n" +
 	"\vDeclaration\x12:\n" +
 	"\x06params\x18\x01 \x03(\v2\".assent.v1.Declaration.ParamsEntryR\x06params\x12%\n" +
-	"\x05locks\x18\x02 \x03(\v2\x0f.assent.v1.LockR\x05locks\x1a9\n" +
+	"\x05locks\x18\x02 \x03(\v2\x0f.assent.v1.LockR\x05locks\x12\x16\n" +
+	"\x06writes\x18\x03 \x01(\bR\x06writes\x1a9\n" +
 	"\vParamsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x94\x06\n" +

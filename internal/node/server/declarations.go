@@ -22,7 +22,7 @@ func declarationsBody(m map[string]*assentv1.Declaration) (map[string]rest.Decla
 		if err := cmp.Or(noUnknown(m[name], at), err); err != nil {
 			return nil, err
 		}
-		out[name] = rest.Declaration{Params: m[name].GetParams(), Locks: locks}
+		out[name] = rest.Declaration{Params: m[name].GetParams(), Locks: locks, Writes: m[name].GetWrites()}
 	}
 	return out, nil
 }
@@ -110,7 +110,7 @@ func declarationsJSON(m map[string]wire.Declaration) map[string]rest.Declaration
 func declarationsProto(m map[string]wire.Declaration) map[string]*assentv1.Declaration {
 	out := make(map[string]*assentv1.Declaration, len(m))
 	for name, d := range m {
-		out[name] = &assentv1.Declaration{Params: d.Params, Locks: templatesProto(d.Locks)}
+		out[name] = &assentv1.Declaration{Params: d.Params, Locks: templatesProto(d.Locks), Writes: d.Writes}
 	}
 	return out
 }
