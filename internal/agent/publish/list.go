@@ -30,7 +30,7 @@ func (p *Publisher[D]) publishList(ctx context.Context, c *participant.Call, lis
 	ops := make([]*Operation[D], 0, len(list))
 	for i, m := range list {
 		one := *c
-		one.Branch, one.Operations = m.Branch, []json.RawMessage{json.RawMessage(m.Payload)}
+		one.Branch, one.Operations = m.Branch, []json.RawMessage{m.Payload}
 		op, err := Decode[D](&one)
 		if err != nil && i == 0 {
 			return nil, p.failed(c, err)
