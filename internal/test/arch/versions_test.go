@@ -21,7 +21,7 @@ func TestStatedToolchainVersionsAreTheRequiredOnes(t *testing.T) {
 	}{
 		{
 			"go.mod", `(?m)^go (1\.\d+)`, `(?:\bGo(?:\]\([^)]*\))? |golang:|go-version: ")(1\.\d+)`,
-			[]string{"README.md", "docs/start/install.md", "docs/guides/go-client.md", ".github/workflows/ci.yml"},
+			[]string{"README.md", "docs/start/quickstart.md", "docs/guides/go-client.md", ".github/workflows/ci.yml"},
 		},
 		{
 			"sdk/python/pyproject.toml", `requires-python = ">=(3\.\d+)`, `\b(?:Python|python install) (3\.\d+)`,
