@@ -11,7 +11,8 @@ import { promisify } from "node:util";
 import { cleanupsOf, createDatabase, listen, until } from "./support.js";
 
 const at = (path) => fileURLToPath(new URL(path, import.meta.url));
-const guide = readFileSync(at("../../../docs/guides/typescript.md"), "utf8");
+const page = (name) => readFileSync(at(`../../../docs/guides/${name}.md`), "utf8");
+const guide = page("sdks") + page("typescript");
 const blocks = (language) => [...guide.matchAll(new RegExp(`^\`\`\`${language}\n(.*?)^\`\`\``, "gms"))].map(([, code]) => code);
 const commands = blocks("sh")
   .join("")

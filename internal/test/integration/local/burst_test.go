@@ -7,7 +7,6 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"os"
 	"strconv"
 	"strings"
 	"sync"
@@ -37,9 +36,7 @@ type rushedShop struct {
 }
 
 func TestReserveFirstUnderLoad(t *testing.T) {
-	guide, err := os.ReadFile("../../../../docs/guides/go-client.md")
-	testkit.NoError(t, err)
-	s := &rushedShop{system: (&system{server: postgreSQLServer(pgtest.Start(t))}).withDeclaredBank(t, string(guide))}
+	s := &rushedShop{system: (&system{server: postgreSQLServer(pgtest.Start(t))}).withDeclaredBank(t)}
 	s.sql(t, "guide_bank", fmt.Sprint(`UPDATE account SET balance = `, burstBalance))
 	s.db = s.open(t, s.admin, "guide_shop")
 	s.db.SetMaxOpenConns(burstPool)

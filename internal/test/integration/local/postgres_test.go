@@ -91,7 +91,7 @@ func (s *system) guideOrder(t *testing.T) {
 	testkit.NoError(t, err)
 	configured.Close()
 
-	s = s.withDeclaredBank(t, string(guide))
+	s = s.withDeclaredBank(t)
 	client, db := s.failFastClient(t), s.open(t, s.admin, "guide_shop")
 	results := make([]string, 3)
 	var clicks sync.WaitGroup
@@ -126,14 +126,16 @@ func (s *system) guideOrder(t *testing.T) {
 }
 
 // withDeclaredBank returns another system on the same server, whose bank is an agent with the guide's operations file.
-func (s *system) withDeclaredBank(t *testing.T, guide string) *system {
-	_, operations, _ := strings.Cut(guide, "```yaml\n")
+func (s *system) withDeclaredBank(t *testing.T) *system {
+	guide, err := os.ReadFile("../../../../docs/guides/sdks.md")
+	testkit.NoError(t, err)
+	_, operations, _ := strings.Cut(string(guide), "```yaml\n")
 	operations, _, _ = strings.Cut(operations, "```")
 	bank := &postgres.Settings{Connection: agent.Connection{DSN: s.dsn(s.admin, "guide_bank")}}
 	bank.Operations = filepath.Join(t.TempDir(), "bank.yaml")
 	testkit.NoError(t, os.WriteFile(bank.Operations, []byte(operations), 0o600))
 	s.sql(t, s.adminDatabase, `CREATE DATABASE guide_shop`, `CREATE DATABASE guide_bank`)
-	s.sql(t, "guide_shop", `CREATE TABLE orders (id text PRIMARY KEY)`)
+	s.sql(t, "guide_shop", `CREATE TABLE orders (id text PRIMARY KEY, price int)`)
 	s.sql(t, "guide_bank", `CREATE TABLE account (id int PRIMARY KEY, balance bigint NOT NULL)`, `INSERT INTO account VALUES (1, 100)`)
 
 	other := &system{server: s.server, Coordinator: assenttest.Start(t)}

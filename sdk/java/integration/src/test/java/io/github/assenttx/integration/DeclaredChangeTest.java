@@ -63,7 +63,7 @@ class DeclaredChangeTest {
     try (Servers servers = new Servers("CREATE TABLE purchase (id bigint PRIMARY KEY, price bigint, charge text)")) {
       Postgres bank = servers.createDatabase("CREATE TABLE account (id int PRIMARY KEY, balance int); INSERT INTO account VALUES (1, 100)");
       Postgres mail = servers.createDatabase("CREATE TABLE receipt (id bigint)");
-      String operations = Files.readString(Path.of("../../../docs/guides/java.md")).split("```yaml\n")[1].split("```")[0];
+      String operations = Files.readString(Path.of("../../../docs/guides/sdks.md")).split("```yaml\n")[1].split("```")[0];
       try (AutoCloseable agent = startBank(servers.coordinator.url(), bank, operations, directory);
           HikariDataSource pool = mail.pool(4)) {
         Participant receipts = Participant.builder("mail", Database.of(pool))
