@@ -140,7 +140,7 @@ func (m *forgottenMarks) remove(ctx context.Context, tx *sql.Tx, from, to string
 	}
 	m.warnOfNamesake.Do(func() {
 		m.branches.Log.Warn("marks in the format of 0.6.0 are kept, because another installation in this database may have written them: "+
-			"upgrade all nodes and agents, and see docs/guides/local-commit.md", "other", other)
+			"upgrade all nodes and agents, and see docs/reference/sql.md#the-table-of-marks", "other", other)
 	})
 	m.shared = m.own
 	return m.remove(ctx, tx, from, to)
