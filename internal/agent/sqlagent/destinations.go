@@ -43,6 +43,8 @@ func (t term) name() string {
 	return ""
 }
 
+func (t term) isBlank() bool { return t.Text == "" && t.group == nil }
+
 func termAt(terms []term, i int) term {
 	if i < 0 || i >= len(terms) {
 		return term{}
@@ -64,6 +66,8 @@ func (d Dialect) terms(s templateStatement) []term {
 			continue
 		case t.is(")", "]") && top > 0:
 			t, open, top = term{group: open[top]}, open[:top], top-1
+		case d == PostgreSQL && t.Kind == sqltext.Word:
+			t.Text = strings.ToLower(t.Text) // as the server does, so that Price is not taken for "Price"
 		case d == MySQL && t.is("?"):
 			count++
 			position = count
@@ -83,17 +87,42 @@ func (d Dialect) terms(s templateStatement) []term {
 type destinationWalk struct {
 	visit    func(param string, to destination)
 	routines bool // the statement writes only through routines, which may store their arguments anywhere
+	// stored, unless it is empty, is the name of a column. The walk then visits the reads of that column instead of the placeholders.
+	stored string
 }
 
 // beforeGroup lists the keywords that can precede a parenthesis in a query.
 var beforeGroup = strings.Fields("select from join on where having by limit offset and or in any all some between like " +
-	"when then else as over filter values row array interval")
+	"when then else as over filter group values row array interval")
 
-// expression visits terms whose value goes to a destination, or nowhere if to is nil.
-func (w destinationWalk) expression(terms []term, to *destination) {
+func (w destinationWalk) follows(t term) bool {
+	if w.stored != "" {
+		return strings.EqualFold(t.name(), w.stored)
+	}
+	return t.param != ""
+}
+
+// write visits a statement that writes. What it returns goes only to the client.
+func (w destinationWalk) write(terms []term) {
+	if i := slices.IndexFunc(terms, func(t term) bool { return t.is("RETURNING") }); i >= 0 {
+		returned := w
+		returned.routines = true
+		returned.expression(terms[i:], nil)
+		terms = terms[:i]
+	}
+	w.statement(terms, &destination{})
+}
+
+// expression visits terms whose value goes to a destination, or nowhere if result is nil.
+func (w destinationWalk) expression(terms []term, result *destination) {
+	to := result
 	for i, t := range terms {
 		switch previous := termAt(terms, i-1); {
-		case t.param != "" && to != nil:
+		case t.is("WHEN"): // the condition of a CASE only compares
+			to = nil
+		case t.is("THEN"):
+			to = result
+		case to != nil && w.follows(t):
 			w.visit(t.param, *to)
 		case t.group == nil:
 		case w.routines && previous.name() != "" && !previous.is(beforeGroup...) && !builtIn.MatchString(previous.name()):
@@ -107,7 +136,7 @@ func (w destinationWalk) expression(terms []term, to *destination) {
 // statement visits the clauses of a statement, a subquery or any other group. Its result goes to result.
 func (w destinationWalk) statement(terms []term, result *destination) {
 	var table change.TableName
-	var columns []term
+	var target, columns []term
 	inserts := false
 	clauses := splitClauses(terms)
 	for i, clause := range clauses {
@@ -115,15 +144,15 @@ func (w destinationWalk) statement(terms []term, result *destination) {
 		case keyword.is("WHERE", "HAVING", "ON", "ORDER", "LIMIT"):
 			w.expression(body, nil)
 		case keyword.is("INSERT", "REPLACE") && !termAt(clauses[0], 0).is("MERGE"):
-			inserts, table, columns = true, tableIn(body), termAt(body, len(body)-1).group
+			inserts, target, table, columns = true, body, tableIn(body), termAt(body, len(body)-1).group
 			w.expression(body, result) // a query in parentheses
 		case keyword.is("UPDATE") && inserts: // the assignments of MySQL's upsert follow directly
-			w.assignments(body, table)
+			w.assignments(body, table, target)
 		case keyword.is("UPDATE"):
-			table = tableIn(body)
+			target, table = body, tableIn(body)
 			w.expression(body, result)
 		case keyword.is("SET"):
-			w.assignments(body, table)
+			w.assignments(body, table, target)
 		case keyword.is("VALUES", "VALUE") && inserts:
 			for _, row := range body {
 				w.row(row.group, table, columns)
@@ -136,18 +165,36 @@ func (w destinationWalk) statement(terms []term, result *destination) {
 	}
 }
 
-// assignments visits a list such as a = a + $1, b = $2.
-func (w destinationWalk) assignments(terms []term, table change.TableName) {
+// assignments visits a list such as a = a + $1, b = $2. target is the text that names the table and its alias.
+func (w destinationWalk) assignments(terms []term, table change.TableName, target []term) {
 	for _, item := range splitList(terms) {
 		equals := slices.IndexFunc(item, func(t term) bool { return t.is("=") })
 		value, to := item[equals+1:], destination{table: table, column: termAt(item, equals-1).name()}
 		if to.column == "" {
 			to = destination{}
-		} else if len(value) == 3 && value[0].name() == to.column && value[1].is("+", "-") {
+		} else if value = blankColumn(value, to.column, target); len(value) == 3 && value[0].isBlank() && value[1].is("+", "-") {
 			value = value[2:]
 		}
 		w.value(value, to)
 	}
+}
+
+// blankColumn returns an assigned value with a blank term for each read of the column's own old value.
+func blankColumn(value []term, column string, target []term) (out []term) {
+	for i, t := range value {
+		qualifier := termAt(value, i-2).name()
+		switch {
+		case t.group != nil && !termAt(t.group, 0).is("SELECT"):
+			t.group = append([]term{}, blankColumn(t.group, column, target)...)
+		case !strings.EqualFold(t.name(), column):
+		case !termAt(value, i-1).is("."):
+			t = term{}
+		case qualifier != "" && slices.ContainsFunc(target, func(t term) bool { return t.name() == qualifier }):
+			t, out = term{}, out[:max(len(out)-2, 0)]
+		}
+		out = append(out, t)
+	}
+	return out
 }
 
 // row visits the values of an INSERT. columns is the statement's list of columns, or nil.

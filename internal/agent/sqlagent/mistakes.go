@@ -17,6 +17,7 @@ var (
 	builtIn       = regexp.MustCompile(
 		`(?i)^(?:(?:pg|jsonb?|array|bool|date|to|st)_.*|.*_agg|set_config|current_setting|sleep|unnest|now|extract|` +
 			`not|exists|distinct|case|cast|convert|coalesce|nullif|if|ifnull|greatest|least|count|sum|min|max|avg|every|group_concat|row_to_json|` +
+			`pow|exp|ln|log|log10|sign|ceiling|truncate|radians|degrees|a?(?:sin|cos|tan)|atan2|point|percentile_(?:cont|disc)|` +
 			`abs|round|trunc|floor|ceil|mod|power|sqrt|length|concat|lower|upper|trim|substr|substring|replace|format|md5|` +
 			`nextval|currval|lastval|last_insert_id|gen_random_uuid|uuid|rand|random|clock_timestamp|generate_series)$`)
 )

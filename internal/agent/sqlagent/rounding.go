@@ -21,6 +21,7 @@ import (
 type unscaledWrite struct {
 	param *param
 	destination
+	via *destination // the column that the operation stores the number in and copies it from, or nil
 }
 
 // roundingType matches the types that round, although their change.Kind does not say so: money, arrays, and MySQL's FLOAT(7,2).
@@ -35,7 +36,7 @@ func (p *parser) findUnscaledWrites(t *template, name string) {
 	}
 	w := destinationWalk{visit: func(param string, to destination) {
 		for i := range t.params {
-			switch u := (unscaledWrite{&t.params[i], to}); {
+			switch u := (unscaledWrite{param: &t.params[i], destination: to}); {
 			case u.param.name != param, !u.param.lacksScale:
 			case to.table.Name == "":
 				p.disable(u.param.line, "%s", u.problem(name, "the database"))
@@ -46,11 +47,48 @@ func (p *parser) findUnscaledWrites(t *template, name string) {
 	}}
 	for _, s := range t.allStatements {
 		if w.routines = !p.writes(s); !w.routines {
-			w.statement(p.dialect.terms(s), &destination{})
+			w.write(p.dialect.terms(s))
 		} else if !t.onlyReads() {
 			w.statement(p.dialect.terms(s), nil)
 		}
 	}
+	for _, u := range t.unscaled { // the loop does not see what it appends
+		t.unscaled = append(t.unscaled, p.copiesOf(t, u)...)
+	}
+}
+
+// copiesOf returns the columns to which an operation copies a number that it has stored, as when reserve records an
+// amount, and confirm subtracts the recorded amount from a balance.
+func (p *parser) copiesOf(t *template, u unscaledWrite) (copies []unscaledWrite) {
+	w := destinationWalk{stored: u.column, visit: func(_ string, to destination) {
+		if to.table.Name != "" {
+			copies = append(copies, unscaledWrite{u.param, to, &u.destination})
+		}
+	}}
+	for _, s := range t.allStatements {
+		if u.column != "" && p.writes(s) {
+			w.write(p.dialect.terms(s))
+		}
+	}
+	return copies
+}
+
+// columnIn returns the destination's column, or nil if the table lacks it, as a view does. table is nil if it is missing.
+func (d *destination) columnIn(table *change.Table) *change.Column {
+	if table == nil {
+		return nil
+	}
+	at := d.position
+	if d.column != "" {
+		at = slices.IndexFunc(table.Columns, func(c change.Column) bool { return c.Name == d.column })
+		if at < 0 {
+			at = slices.IndexFunc(table.Columns, func(c change.Column) bool { return strings.EqualFold(c.Name, d.column) })
+		}
+	}
+	if at < 0 || at >= len(table.Columns) {
+		return nil
+	}
+	return &table.Columns[at]
 }
 
 func (u unscaledWrite) problem(operation, rounder string) string {
@@ -58,19 +96,17 @@ func (u unscaledWrite) problem(operation, rounder string) string {
 		"use integer, or its column's decimal places as in {type: number, scale: 2}", u.param.name, operation, rounder)
 }
 
-// rounder names the column if it may round the number, and otherwise returns "". table is nil if it is missing.
-func (u unscaledWrite) rounder(dialect Dialect, table *change.Table) string {
-	if table == nil {
+// rounder names the column if it may round the number, and otherwise returns "".
+func (u unscaledWrite) rounder(dialect Dialect, tables map[change.TableName]*change.Table) string {
+	if u.via != nil {
+		if c := u.via.columnIn(tables[u.via.table]); c == nil || c.Kind != change.Decimal { // only a decimal keeps an amount exactly
+			return ""
+		}
+	}
+	table := tables[u.table]
+	switch c := u.columnIn(table); {
+	case c == nil:
 		return "the database"
-	}
-	at := u.position
-	if u.column != "" {
-		at = slices.IndexFunc(table.Columns, func(c change.Column) bool { return strings.EqualFold(c.Name, u.column) })
-	}
-	if at < 0 || at >= len(table.Columns) { // as for a view
-		return "the database"
-	}
-	switch c := &table.Columns[at]; {
 	case c.Kind == change.Integer && u.direct && dialect == PostgreSQL: // the placeholder gets the column's type, and rejects a fraction
 	case c.Kind == change.Integer, c.Kind == change.Decimal && c.Precision > 0, roundingType.MatchString(c.Type):
 		return table.Name + "." + c.Name
@@ -91,7 +127,7 @@ func (t *template) findRounding(ctx context.Context, name string, dialect Dialec
 			}
 			tables[u.table] = table // nil after any other error
 		}
-		if rounder := u.rounder(dialect, tables[u.table]); rounder != "" {
+		if rounder := u.rounder(dialect, tables); rounder != "" {
 			return fmt.Sprintf("line %d: %s", u.param.line, u.problem(name, rounder)), nil
 		}
 	}
