@@ -12,8 +12,10 @@ import (
 // checkForeignRetry checks a begin whose retry_of has another home shard than its id. Such a request worked before the
 // cluster grew, so a grown cluster accepts it. The retry inherits no age, because its shard does not know the earlier
 // attempt. But a retry of a committed transaction must still be rejected, since it would do the work twice.
-func (d *Driver) checkForeignRetry(ctx context.Context, c *txn.Open) *reason.Error {
-	if d.labelShards() > 1 {
+//
+// Every cluster accepts it under an Idempotency-Key header, which chooses the id's shard and may differ between attempts.
+func (d *Driver) checkForeignRetry(ctx context.Context, c *txn.Open, underHeader bool) *reason.Error {
+	if d.labelShards() > 1 && !underHeader {
 		return reason.New(reason.InvalidField,
 			"omit the id, or copy the three digits after the version digit 7 from the id in retry_of",
 			"retry_of belongs to a different shard than the id, so the id's shard does not know its age")

@@ -265,3 +265,29 @@ func TestBeginThatOnlyReadsFreesItsHeader(t *testing.T) {
 	}
 	wantKeyOutcome(t.Context(), t, s.driver, wire.KeyCommitted, first.ID)
 }
+
+// An HTTP library may generate a header for each request.
+func TestBeginWithAnotherHeaderMayRetry(t *testing.T) {
+	s, _ := startWithServices(t)
+	begin := func(attempt int, retryOf string) (wire.Transaction, error) {
+		return s.driver.Begin(t.Context(), wire.BeginRequest{IdempotencyKey: "request/" + strconv.Itoa(attempt), HeaderKey: true, RetryOf: retryOf})
+	}
+	const attempts = 8 // enough for keys in the same shard, and in different ones
+	last, err := begin(0, "")
+	testkit.NoError(t, err)
+	for attempt := 1; attempt <= attempts; attempt++ {
+		_, err = s.driver.Rollback(t.Context(), last.ID)
+		testkit.NoError(t, err)
+		last, err = begin(attempt, last.ID)
+		testkit.NoError(t, err)
+	}
+	_, err = s.driver.Enlist(t.Context(), last.ID, wire.Step{Number: 1, Operations: []wire.StepOperation{{Operation: op("a", "k")}}})
+	testkit.NoError(t, err)
+	_, err = s.driver.Commit(t.Context(), last.ID, wire.WaitCompleted)
+	testkit.NoError(t, err)
+	for attempt := range attempts {
+		if _, err := begin(attempt, last.ID); !errors.Is(err, &reason.Error{Code: reason.AlreadyCommitted}) {
+			t.Errorf("a retry of a committed transaction with header %d: %v", attempt, err)
+		}
+	}
+}
