@@ -85,15 +85,14 @@ func (d Dialect) terms(s templateStatement) []term {
 
 // destinationWalk visits the placeholders of one statement whose values may be stored.
 type destinationWalk struct {
-	visit    func(param string, to destination)
-	routines bool // the statement writes only through routines, which may store their arguments anywhere
+	visit func(param string, to destination)
 	// stored, unless it is empty, is the name of a column. The walk then visits the reads of that column instead of the placeholders.
 	stored string
 }
 
 // beforeGroup lists the keywords that can precede a parenthesis in a query.
 var beforeGroup = strings.Fields("select from join on where having by limit offset and or in any all some between like " +
-	"when then else as over filter group values row array interval")
+	"when then else as over filter group values row array interval materialized lateral using returning")
 
 func (w destinationWalk) follows(t term) bool {
 	if w.stored != "" {
@@ -105,9 +104,7 @@ func (w destinationWalk) follows(t term) bool {
 // write visits a statement that writes. What it returns goes only to the client.
 func (w destinationWalk) write(terms []term) {
 	if i := slices.IndexFunc(terms, func(t term) bool { return t.is("RETURNING") }); i >= 0 {
-		returned := w
-		returned.routines = true
-		returned.expression(terms[i:], nil)
+		w.expression(terms[i:], nil)
 		terms = terms[:i]
 	}
 	w.statement(terms, &destination{})
@@ -125,7 +122,8 @@ func (w destinationWalk) expression(terms []term, result *destination) {
 		case to != nil && w.follows(t):
 			w.visit(t.param, *to)
 		case t.group == nil:
-		case w.routines && previous.name() != "" && !previous.is(beforeGroup...) && !builtIn.MatchString(previous.name()):
+		case previous.name() != "" && !previous.is(beforeGroup...) && !builtIn.MatchString(previous.name()):
+			// A routine may store its arguments anywhere.
 			w.expression(t.group, &destination{})
 		default:
 			w.statement(t.group, to)

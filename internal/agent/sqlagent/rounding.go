@@ -46,7 +46,7 @@ func (p *parser) findUnscaledWrites(t *template, name string) {
 		}
 	}}
 	for _, s := range t.allStatements {
-		if w.routines = !p.writes(s); !w.routines {
+		if p.writes(s) {
 			w.write(p.dialect.terms(s))
 		} else if !t.onlyReads() {
 			w.statement(p.dialect.terms(s), nil)
