@@ -270,7 +270,8 @@ func TestBeginThatOnlyReadsFreesItsHeader(t *testing.T) {
 func TestBeginWithAnotherHeaderMayRetry(t *testing.T) {
 	s, _ := startWithServices(t)
 	begin := func(attempt int, retryOf string) (wire.Transaction, error) {
-		return s.driver.Begin(t.Context(), wire.BeginRequest{IdempotencyKey: "request/" + strconv.Itoa(attempt), HeaderKey: true, RetryOf: retryOf})
+		header := "request/" + strconv.Itoa(attempt)
+		return s.driver.Begin(t.Context(), wire.BeginRequest{IdempotencyKey: header, HeaderKey: true, RetryOf: retryOf})
 	}
 	const attempts = 8 // enough for keys in the same shard, and in different ones
 	last, err := begin(0, "")
