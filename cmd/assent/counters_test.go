@@ -21,11 +21,15 @@ func TestCountersAreExportedAtStartup(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	reference, err := os.ReadFile(filepath.Join("..", "..", "docs", "reference", "metrics.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
 	rules, err := os.ReadFile(filepath.Join("..", "..", "deploy", "monitoring", "alerts.yaml"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	named := regexp.MustCompile(`assent_[a-z_]+_total`).FindAllString(string(manual)+string(rules), -1)
+	named := regexp.MustCompile(`assent_[a-z_]+_total`).FindAllString(string(manual)+string(reference)+string(rules), -1)
 	// A node exports the agents' metrics only if it runs agents.
 	named = slices.DeleteFunc(named, func(name string) bool { return strings.HasPrefix(name, "assent_agent_") })
 	if len(named) < 15 {
