@@ -19,7 +19,7 @@ import (
 	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
-// TestRestoreKeepsPreparedBranchMissingFromBackup follows the example in "Undecided transactions" in docs/guides/backup.md. The backup
+// TestRestoreKeepsPreparedBranchMissingFromBackup covers "Undecided transactions" in docs/reference/recovery.md. The backup
 // has only the debit. The old cluster has committed that, and has left the credit prepared.
 func TestRestoreKeepsPreparedBranchMissingFromBackup(t *testing.T) {
 	t.Parallel()
