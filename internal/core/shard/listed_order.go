@@ -108,13 +108,8 @@ func failsByItself(r *outbox.Response, failures uint32, othersSucceed bool) bool
 	switch {
 	case r.Undelivered:
 		return false
-	case isOutage(r.Cause):
+	case r.Cause == failure.Unavailable, r.Cause == failure.Silent:
 		return failures > 2 && othersSucceed // as if this message breaks the connection
 	}
 	return failures > 1 || r.TimedOut // one quick retry covers a connection that was lost during the call
-}
-
-// isOutage reports whether a message's failure suggests that its service can take no message at all.
-func isOutage(cause failure.Cause) bool {
-	return cause == failure.Unavailable || cause == failure.Silent
 }

@@ -26,7 +26,7 @@ func (s *Shard) exceedsOrderKeyShare(command []byte, services []txn.OutboxUse) *
 	}
 	exceeds := func(p flow.Pool, held int64) bool { return held >= p.Reserve && !p.Allows(held) }
 	for _, k := range s.st.OrderKeyUses(command) {
-		if p := s.participants.byService[k.Service]; p != nil && p.health.Failing() && isOutage(p.health.LastCause) {
+		if s.takesNoMessages(k.Service) {
 			continue
 		}
 		user := flow.User{Service: k.Service}
@@ -38,6 +38,15 @@ func (s *Shard) exceedsOrderKeyShare(command []byte, services []txn.OutboxUse) *
 		}
 	}
 	return nil
+}
+
+// takesNoMessages reports whether a service is down for every order key. It must not rest on failures that one message can
+// cause: once that message's key has filled the outbox, no other message is accepted that could disprove the outage.
+func (s *Shard) takesNoMessages(service string) bool {
+	p := s.participants.byService[service]
+	_, oldest := s.outbox.Failing(service)
+	// As an outage begins, the last successes overlap with the first failures.
+	return p != nil && p.messagesUnreachable && p.health.Failing() && p.health.RespondedUs < oldest.FailingUs+unreachableAfterUs
 }
 
 func (s *Shard) outboxPools(service string) (actions, bytes flow.Pool) {

@@ -76,9 +76,39 @@ func TestOneOrderKeyMayFillTheOutboxInAnOutage(t *testing.T) {
 	r := newRunTester(t, 0)
 	r.sh.cfg.MaxOutboxActions = 80
 	r.commit(1, "k", "1")
+	r.commit(1, "last to succeed", "1")
+	r.end(CallDone{Undelivered: true, Cause: failure.Silent})
+	r.pass(1000)
+	r.end(CallDone{Response: Executed})
+	r.pass(20_000_000)
 	r.end(CallDone{Undelivered: true, Cause: failure.Silent})
 	if accepted, _ := r.fillKey("k"); 1+accepted != 80 {
 		t.Errorf("the key has %d messages", 1+accepted)
+	}
+}
+
+func TestOneMessageThatLooksLikeAnOutageLeavesRoomForOthers(t *testing.T) {
+	for name, fail := range map[string]func(*runTester){
+		"its receiver drops the connection": func(r *runTester) { r.end(CallDone{Cause: failure.Silent}) },
+		"another key has succeeded since": func(r *runTester) {
+			r.end(CallDone{Cause: failure.Unavailable})
+			r.pass(20_000_000)
+			retry := r.inFlight
+			r.inFlight = nil
+			r.commit(1, "other", "1")
+			r.respondAll(Executed)
+			r.inFlight = retry
+			r.end(CallDone{Cause: failure.Unavailable})
+		},
+	} {
+		r := newRunTester(t, 0)
+		r.sh.cfg.MaxOutboxActions = 80
+		r.commit(1, "k", "1")
+		fail(r)
+		r.fillKey("k")
+		if err := r.offerOrdered("m", "other"); err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
 	}
 }
 
