@@ -290,6 +290,9 @@ var cases = []struct {
 	{"a blocked key has blocked others", "warning order_key_lagging a", "198 other order keys", func(w *world) {
 		w.a.Health.OrderLag = wire.OrderLag{Key: "t/k", Head: "t1", Behind: 1, Since: ago(orderLagAge), BlockedKeys: 199}
 	}},
+	{"many blocked keys can fill the outbox", "warning order_key_lagging a", "can fill the outbox for every key", func(w *world) {
+		w.a.Health.OrderLag = wire.OrderLag{Key: "t/k", Head: "t1", Behind: 1, Since: ago(orderLagAge), BlockedKeys: 20}
+	}},
 	{"an order key of a silent service", "critical service_silent a", "", func(w *world) {
 		w.silent(time.Hour)
 		w.a.Health.OrderLag = wire.OrderLag{Key: "t/k", Head: "t1", Behind: 1, Since: ago(time.Hour)}

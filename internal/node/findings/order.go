@@ -33,6 +33,7 @@ func (s *Snapshot) orderKeyLagging(v *wire.Service) []Finding {
 		f.Outlook = "The key continues once that transaction's message is delivered or dropped, or the transaction aborts. " +
 			"If the outbox runs short of room first, new messages with this key are rejected."
 		if others := lag.BlockedKeys - 1; others > 0 {
+			f.Outlook += " Many blocked keys together can fill the outbox for every key."
 			f.Affected = append(f.Affected, Affected{
 				What: count(others, "other order key"),
 				Text: plural(others, "is", "are") + " blocked too. An operation with several keys spreads a block to all of them, " +
