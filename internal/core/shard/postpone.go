@@ -140,7 +140,10 @@ func (s *Shard) awaitedService(id txnid.ID, w *newWork) string {
 		case !s.isSuspect(p):
 		case timedOut && s.admitsTest(p, w), s.isUntested(p):
 			w.tests, w.lastChance, w.waited = p, timedOut, true
+		case !timedOut && p.evidence().quiet.admits(w, s.now.MonoUs, s.cfg.Shards):
+			w.tests, w.quietTest, w.waited = p, true, true
 		default:
+			p.evidence().quiet.noteDemand(w, s.now.MonoUs)
 			return l.Service
 		}
 	}

@@ -22,7 +22,8 @@ import (
 //
 // Transactions with fail_fast give up on a service that is inOutage; see fail_fast.go. Submissions wait for a service that
 // isSuspect; see postpone.go. That verdict may still be wrong, and the branches that keep failing cannot disprove it,
-// because their own payloads may be the cause. So submissions with other payloads test the service; see admitsTest.
+// because their own payloads may be the cause. So submissions with other payloads test the service: at once if their keys
+// are not in demand (quiet_keys.go), and otherwise when their wait times out (admitsTest).
 
 const (
 	// growingAttempts is how many timeouts of a prepare give its next attempt more time (rm.Endpoint).
@@ -61,6 +62,8 @@ type suspicion struct {
 	resting     map[string]int64
 	restedUs    int64
 	askedShards uint32 // how many times another shard was asked for its latest success
+
+	quiet quietTests
 }
 
 func (p *participant) evidence() *suspicion {
@@ -178,6 +181,10 @@ func (s *Shard) isUntested(p *participant) bool {
 
 func (s *Shard) startTest(p *participant, w *newWork) {
 	e, nowUs := p.evidence(), s.now.MonoUs
+	if w.quietTest {
+		e.quiet.start(w, nowUs)
+		return
+	}
 	e.testedUs, e.restedUs = nowUs, nowUs+min(max(keyRest*e.failureUs, probeUs), maxKeyRestUs)*int64(s.cfg.Shards)
 	if e.resting == nil {
 		e.resting = map[string]int64{}

@@ -1,6 +1,9 @@
 package shard
 
-import "testing"
+import (
+	"fmt"
+	"testing"
+)
 
 // suspectB returns a shard at which the prepares of t1 and t2 have failed at service "b" for 5 s. Each took a second.
 func suspectB(t *testing.T, shards uint32) play {
@@ -12,7 +15,7 @@ func suspectB(t *testing.T, shards uint32) play {
 }
 
 func TestFailuresOfSeveralTransactionsMakeSubmissionsWait(t *testing.T) {
-	p := suspectB(t, 1).do("submit t3 %s X a/k", transfer).wantWaiting("b", 1)
+	p := suspectB(t, 1).do("submit t3 %s", transfer).wantWaiting("b", 1)
 	p.do("answer t1 0 lost; after 250").shows("call prepare t1/0")
 	p.do("answer t1 0 yes; after 250").shows("BEGIN t3").wantNothingPostponed()
 }
@@ -57,9 +60,21 @@ func TestSubmissionThatTimesOutTestsASuspectServiceOnce(t *testing.T) {
 
 func TestSuspectServiceIsTestedSoonerWithOtherKeys(t *testing.T) {
 	const hasty = "a b awaits timeout=250"
-	p := suspectB(t, 1).do("submit t3 %s X a/k; after 250", hasty).shows("BEGIN t3")
+	p := suspectB(t, 1).do("submit t8 %s X a/k X a/other", transfer) // afterwards, those keys are not quiet
+	p.do("submit t3 %s X a/k; after 250", hasty).shows("BEGIN t3")
 	p.do("submit t4 %s X a/other; after 250", hasty).shows("BEGIN t4")
 	p.do("submit t5 %s X a/k; after 250; after 250", hasty).shows("t5 aborted").lacks("BEGIN")
+}
+
+func TestSubmissionWithQuietKeysTestsASuspectServiceAtOnce(t *testing.T) {
+	const patient = "a b awaits timeout=600000"
+	p := suspectB(t, 1).do("submit t3 a b awaits timeout=100 X a/k").shows("BEGIN t3")
+	p.do("after 900; submit t4 %s X a/k", patient).wantWaiting("b", 1)
+	p.do("after 900; submit t5 %s X a/k", patient).wantWaiting("b", 2) // t4 has extended the key's rest of a second
+	for i := range maxQuietTests {
+		p.do("submit t%d %s X a/%d", 10+i, patient, i).shows(fmt.Sprint("BEGIN t", 10+i))
+	}
+	p.do("submit t6 %s X a/other", patient).wantWaiting("b", 3)
 }
 
 func TestSubmissionWithALongTimeoutTestsASuspectServiceWithoutRisk(t *testing.T) {

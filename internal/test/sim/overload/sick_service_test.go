@@ -134,6 +134,15 @@ func TestBusyCustomersFailuresDoNotUseUpTheTests(t *testing.T) {
 	})
 }
 
+// The healthy customers' clients give up before their submissions' timeout, as they do behind a web server's deadline.
+func TestImpatientCustomersAreServedBesideAFailedOne(t *testing.T) {
+	withSickService(t, func(t *testing.T, w *world, failure time.Duration) {
+		w.register("payments", &service{fault: servesOnly("healthy", failure)})
+		w.offer(submits(ordersOf("failed")), phase{90, 0.5})
+		wantNoFailures(t, w.offer(submits(ordersOf("healthy")).givingUpAfter(3*time.Second), phase{30, 0}, phase{60, 0.2}), 0)
+	})
+}
+
 func TestProviderThatFailsAtRandomLosesNoOrder(t *testing.T) {
 	withSickService(t, func(t *testing.T, w *world, failure time.Duration) {
 		dice := rand.New(rand.NewPCG(1, 2))
