@@ -73,6 +73,17 @@ func (s *branchSteps) checkCalls(ctx context.Context, held Lock) error {
 	return nil
 }
 
+// callMayHaveWritten follows a join that has failed. It returns false only if the coordinator confirms that no called service
+// has written. held is a lock of the branch.
+func (s *branchSteps) callMayHaveWritten(ctx context.Context, held Lock) bool {
+	within, cancel := rollbackContext(ctx)
+	defer cancel()
+	return slices.ContainsFunc(s.calls, func(m *stepMarker) bool {
+		taken, err := s.tx.claimCall(within, m.call, held)
+		return taken || err != nil
+	})
+}
+
 // reportWrite tells the callers of a service that it has written. Another service may have reported the same call.
 func (tx *Tx) reportWrite(ctx context.Context, lock Lock) error {
 	if !tx.wrote.Load() {

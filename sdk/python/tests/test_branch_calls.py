@@ -2,7 +2,7 @@
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 
 import pytest
 from local_commits import BOTH, LONG, NOTHING, django_execute, django_insert
@@ -11,7 +11,7 @@ from sqlalchemy.exc import DBAPIError
 from sqlalchemy.ext.asyncio import create_async_engine
 from support import driver_url
 
-from assent_tx import AsyncClient, Client, UsageError, shared
+from assent_tx import Aborted, AsyncClient, Client, UsageError, shared
 from assent_tx._io import block
 from assent_tx.django import Django
 from assent_tx.sqlalchemy import AsyncSQLAlchemy, SQLAlchemy
@@ -175,3 +175,22 @@ def test_a_join_with_shared_keys_reports_its_other_writes(write, client, endpoin
     with Client(endpoints) as caller, pytest.raises(KeyError):
         caller.run(call, **LONG)
     assert free == [False, False, True]
+
+
+@pytest.mark.parametrize("writes", [True, False])
+def test_a_failed_join_can_be_retried_unless_its_call_has_written(writes, client, endpoints, join, stored):
+    def fail(tx):
+        if writes:
+            join(tx.headers())
+        else:
+            join(tx.headers(), "SELECT 1", [shared("notes")])
+        raise KeyError
+
+    def call(tx):
+        with pytest.raises(KeyError):
+            client.join_tx(tx.headers(), fail, locks=["notes"])
+        client.join(tx.headers(), lambda db: db.execute(text(ORDER)), locks=["notes"])
+
+    with Client(endpoints) as caller, pytest.raises(Aborted) if writes else nullcontext():
+        caller.run(call, **LONG)
+    assert stored() == (NOTHING if writes else (["order"], []))

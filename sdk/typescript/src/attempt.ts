@@ -148,11 +148,11 @@ export class Attempt implements Steps {
    * Takes the step whose key a call's token names, and returns false if another service has taken it. The step only repeats
    * a lock of the own branch, which has these `locks`. See docs/internals/savepoints.md.
    */
-  async claimCall(token: string, service: string, locks: readonly Lock[]): Promise<boolean> {
+  async claimCall(token: string, service: string, locks: readonly Lock[], scope?: Scope): Promise<boolean> {
     const [held = "/"] = locks;
     const lock = typeof held === "string" ? { service, key: held } : { service, key: held.key, mode: held.mode };
     try {
-      await this.send("locks", { step_key: `call/${token}`, locks: [lock] }, 0);
+      await this.send("locks", { step_key: `call/${token}`, locks: [lock] }, 0, scope);
       return true;
     } catch (error) {
       if (error instanceof Rejected && error.reason === "STEP_CONFLICT") return false;
@@ -174,10 +174,10 @@ export class Attempt implements Steps {
   }
 
   /** Sends a step, whose response must have `count` results. */
-  protected async send(route: "operations" | "locks", body: object, count: number): Promise<Taken> {
+  protected async send(route: "operations" | "locks", body: object, count: number, scope = this.#scope): Promise<Taken> {
     if (this.#doomed) throw this.#doomed;
     const { id } = this;
-    const { t, results, isReadOnly } = await this.#api.call(this.#scope, {
+    const { t, results, isReadOnly } = await this.#api.call(scope, {
       path: `${pathOf(id)}/${route}`,
       body,
       adds: "step",

@@ -237,7 +237,7 @@ export class Assent<Db = never> {
    * `work` can add operations and messages through `tx`. A service can join a transaction only once.
    *
    * If this throws, the transaction aborts even if the caller ignores the response. A retry can still join if
-   * `work` itself failed, and had sent no step.
+   * `work` itself failed, had sent no step, and had called no service that wrote.
    */
   async join<T>(headers: IncomingHeaders, options: OwnOptions, work: (db: Db, tx: Tx<Db>) => T | PromiseLike<T>): Promise<T> {
     const own = this.#ownBranches();
@@ -262,7 +262,7 @@ export class Assent<Db = never> {
       joined.stop.request(error);
       if (error instanceof MaybePrepared) {
         if (!(await joined.abort())) throw new OutcomeUnknown(id, error.message);
-      } else if (!joined.retryable) {
+      } else if (!(await joined.isRetryable(options.locks))) {
         await joined.abort();
       }
       throw error;

@@ -1,3 +1,4 @@
+import { randomUUID } from "node:crypto";
 import { type Api, pathOf } from "./api.js";
 import { Attempt, ROLLBACK_MS, type Taken } from "./attempt.js";
 import { Deadline } from "./deadline.js";
@@ -14,6 +15,8 @@ export class Joined extends Attempt {
   readonly #service: string;
   /** They came with the request that this join serves. */
   readonly #callTokens: string[];
+  /** Those of this join's own calls. */
+  readonly #sentTokens: string[] = [];
   #entered = false;
   #hasClaimed = false;
   /** Whether a step has done more than read. */
@@ -29,13 +32,24 @@ export class Joined extends Attempt {
     this.#callTokens = callTokens;
   }
 
-  /** Whether the function ran and sent no step. Unless it is prepared, its branch then votes no, and a retry may take it over. */
-  get retryable(): boolean {
-    return this.#entered && !this.#lastStep && !this.#hasClaimed;
+  /**
+   * Whether the function ran and sent no step, and no service that it called has written. Unless it is prepared, its branch
+   * then votes no, and a retry may take it over.
+   */
+  async isRetryable(locks: readonly Lock[]): Promise<boolean> {
+    if (!this.#entered || this.#lastStep || this.#hasClaimed || this.aborted) return false;
+    const scope = { ...this.#scope, deadline: new Deadline(ROLLBACK_MS) };
+    for (const token of this.#sentTokens) {
+      if (!(await super.claimCall(token, this.#service, locks, scope).catch(() => false))) return false;
+    }
+    return true;
   }
 
+  /** A call needs a token even outside a savepoint, because the whole join may be rolled back. */
   override beginCall(): string[] {
-    return [...this.#callTokens, ...super.beginCall()];
+    const [token = randomUUID()] = super.beginCall();
+    this.#sentTokens.push(token);
+    return [...this.#callTokens, token];
   }
 
   override claimCall(token: string, service: string, locks: readonly Lock[]): Promise<boolean> {

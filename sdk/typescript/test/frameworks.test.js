@@ -120,6 +120,10 @@ void describe("a branch's savepoints", () => {
       (tx) =>
         elsewhere.runInAsyncScope(() => service.join(tx.headers(), { locks }, (_db, joined) => work(joined)));
     const SHARED = [{ key: "items", mode: "shared" }];
+    const failAfter = (call) => (tx) => {
+      const work = (joined) => call(joined).then(() => joined.db.query("SELECT 1/0"));
+      return assert.rejects(joining(called, ["items"], work)(tx), /division/);
+    };
     Object.assign(STEPS, {
       write: joining(called, ["items"]),
       "write without keys": joining(called, []),
@@ -133,7 +137,11 @@ void describe("a branch's savepoints", () => {
       },
       fail: (tx) => assert.rejects(joining(called, ["items"], (joined) => joined.db.query("SELECT 1/0"))(tx), /division/),
       nothing: (tx) => tx.headers(),
+      "fail after a write": failAfter(joining(further, ["items"])),
+      "fail after a read": failAfter(joining(further, SHARED)),
     });
+    await assert.rejects(perform(assent, ["fail after a write", "write"]), { name: "Aborted" });
+    await perform(assent, ["fail after a read", "write"]);
     const ROLLED_BACK = { name: "UsageError", message: /^STEP_ROLLED_BACK/ };
     for (const call of ["write", "write without keys", "read and defer", "read and lock", "read and call", "two services"])
       await assert.rejects(perform(assent, ["SAVEPOINT a", call, "ROLLBACK TO a"]), ROLLED_BACK, call);

@@ -87,6 +87,13 @@ func (s *system) joinsInSavepoints(t *testing.T) {
 	writes, nothing := calling(t, s.joins(execute(), key)), calling(t, doesNothing)
 	pay := func(ctx context.Context, tx *assent.Tx, _ *sql.Tx) error { return tx.Defer(ctx, "purser", 30) }
 	charges := s.enlists(assent.StepOperation{Operation: assent.Operation{Service: "purser", Payload: 30}})
+	failsAfter := func(further callee) stepIn {
+		return func(ctx context.Context, tx *assent.Tx, local *sql.Tx) error {
+			join := s.joins(inOrder(calling(t, further), execute(`SELECT 1/0`)), key)
+			wantError(t, calling(t, join)(ctx, tx, local), "division by zero")
+			return nil
+		}
+	}
 	overHTTP := func(service callee) stepIn {
 		return func(ctx context.Context, tx *assent.Tx, _ *sql.Tx) error {
 			server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
@@ -116,6 +123,8 @@ func (s *system) joinsInSavepoints(t *testing.T) {
 			wantError(t, calling(t, s.joins(execute(`SELECT 1/0`), key))(ctx, tx, local), "division by zero")
 			return nil
 		}), writes)},
+		{"a retry after a further service has written", "aborted", inOrder(failsAfter(charges), writes)},
+		{"a retry after a call that wrote nothing", "", inOrder(failsAfter(doesNothing), writes)},
 		{"a write behind a join that reads", undone, rolledBack(calling(t, s.joins(calling(t, charges), shared)))},
 		{"a join after a failed statement", notCounted, rolledBack(func(ctx context.Context, tx *assent.Tx, local *sql.Tx) error {
 			wantError(t, statements(`SELECT 1/0`)(ctx, local), "division by zero")

@@ -102,6 +102,9 @@ class StepCounter:
             block(self.count_calls())
         return token
 
+    def call_tokens(self) -> list[str]:
+        return list(self._calls)
+
     def has_uncounted_calls(self) -> bool:
         return bool(self._uncounted_calls)
 

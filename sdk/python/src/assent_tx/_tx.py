@@ -172,14 +172,14 @@ class Attempt:
                 raise failure
         return results
 
-    async def claim_call(self, token: str, held: View) -> bool:
+    async def claim_call(self, token: str, held: View, scope: Scope | None = None) -> bool:
         """Take the step whose key a call's token names, and return False if another service has taken it.
 
         The step only repeats a lock that is held. See docs/internals/savepoints.md.
         """
         self.sent_step = True
         try:
-            await self.request("locks", _json.dumps({"step_key": f"call/{token}", "locks": [held]}), adds="step")
+            await self.request("locks", _json.dumps({"step_key": f"call/{token}", "locks": [held]}), scope, adds="step")
         except Unanswered as error:
             raise error.rejection from None
         except Rejected as error:
@@ -331,11 +331,27 @@ class Attempt:
             return False
         return state(view) == "committed"
 
-    async def abort_join(self) -> None:
-        """Keep the caller from committing without this join, even if it ignores the error."""
+    async def _call_may_have_written(self, held: View) -> bool:
         scope = self._scope.within(_ROLLBACK_WAIT)
+        try:
+            for token in self.counter.call_tokens() if self.counter else ():
+                if not await self.claim_call(token, held, scope):
+                    return True
+        except Aborted, Rejected:
+            return True
+        return False
+
+    async def abort_join(self, held: View | None) -> None:
+        """Keep the caller from committing without this join, even if it ignores the error.
+
+        `held` is a lock of the branch if that branch votes no by itself. The vote is enough, and lets a retry of the
+        request join, unless this attempt has left work that would commit with the retry.
+        """
 
         async def abort() -> None:
+            if held and not self.sent_step and not await self._call_may_have_written(held):
+                return
+            scope = self._scope.within(_ROLLBACK_WAIT)
             try:
                 await self.request("rollback", scope=scope)
             except Rejected as error:

@@ -103,12 +103,14 @@ final class Attempt {
         result = perform(local, held, work);
       }
       if (hasWritten || options.locks.isEmpty() || allowWrites(options.locks)) { // a claim may wait, so it holds no connection
-        callTokens.forEach(token -> claimCall(token, held));
+        callTokens.forEach(token -> claimCall(token, held, deadline));
       }
       return result;
     } catch (Throwable failure) {
-      // A branch that was entered but not prepared votes no. A retry may replace it, unless that would commit this attempt's steps.
-      if (aborted == null && (entered == null || entered.maybePrepared() || stepNumbers.get() > 0 || hasClaimedCall)) {
+      // A branch that was entered but not prepared votes no. A retry may replace it, unless that would commit this attempt's steps,
+      // or the work of a service that it has called.
+      if (aborted == null && (entered == null || entered.maybePrepared() || stepNumbers.get() > 0 || hasClaimedCall
+          || callMayHaveWritten(entered, own.heldLock(options.locks)))) {
         RefusedJoin.abort(session, id, own);
       }
       throw failure;
@@ -299,16 +301,31 @@ final class Attempt {
    * Takes the step whose key a call's token names, and returns false if another service has taken it. The step only repeats a lock that is
    * held. See docs/internals/savepoints.md.
    */
-  private boolean claimCall(String token, Json heldLock) {
+  private boolean claimCall(String token, Json heldLock, Deadline until) {
     hasClaimedCall = true;
     try {
-      send("/locks", Json.object("step_key", "call/" + token, "locks", List.of(heldLock)), view -> view);
+      send("/locks", Json.object("step_key", "call/" + token, "locks", List.of(heldLock)), view -> view, until);
       return true;
     } catch (RejectedException e) {
       if (e.reason().equals("STEP_CONFLICT")) {
         return false;
       }
       throw e;
+    }
+  }
+
+  /** Follows a join that has failed. Returns false only if the coordinator confirms that no called service has written. */
+  private boolean callMayHaveWritten(LocalWork local, Json heldLock) {
+    boolean interrupted = Thread.interrupted();
+    try {
+      Deadline until = Deadline.after(RefusedJoin.TIMEOUT);
+      return !local.calls().tokens().stream().allMatch(token -> claimCall(token, heldLock, until));
+    } catch (AssentException e) {
+      return true;
+    } finally {
+      if (interrupted) {
+        Thread.currentThread().interrupt();
+      }
     }
   }
 
@@ -319,7 +336,7 @@ final class Attempt {
   private void prepare(LocalWork local, Json heldLock) {
     try {
       local.calls().lost().forEach((token, error) -> {
-        if (!claimCall(token, heldLock)) {
+        if (!claimCall(token, heldLock, deadline)) {
           throw error;
         }
       });
@@ -508,7 +525,7 @@ final class Attempt {
   private Json step(String route, Json body, UnaryOperator<Json> view) {
     beginStep();
     try {
-      return send(route, body, view);
+      return send(route, body, view, deadline);
     } catch (RejectedException e) {
       if (e.reason().equals("OVERLOADED")) {
         overloaded = e;
@@ -522,9 +539,9 @@ final class Attempt {
     }
   }
 
-  private Json send(String route, Json body, UnaryOperator<Json> view) {
+  private Json send(String route, Json body, UnaryOperator<Json> view, Deadline until) {
     try {
-      Json response = session.change(NewWork.STEP, "/v1/transactions/" + id + route, body, deadline,
+      Json response = session.change(NewWork.STEP, "/v1/transactions/" + id + route, body, until,
           r -> Session.describes(view.apply(r), id));
       String state = view.apply(response).get("state").string();
       if (Transaction.isAborted(state)) {

@@ -7,7 +7,7 @@ import org.jspecify.annotations.Nullable;
 
 /** Aborts a transaction that a service could not join. Its caller might otherwise ignore the error, and commit without the work. */
 final class RefusedJoin {
-  private static final Duration TIMEOUT = Duration.ofSeconds(5);
+  static final Duration TIMEOUT = Duration.ofSeconds(5);
 
   private RefusedJoin() {}
 

@@ -3,6 +3,7 @@ package io.github.assenttx;
 import java.sql.SQLException;
 import java.util.LinkedHashMap;
 import java.util.Map;
+import java.util.Set;
 import java.util.UUID;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutionException;
@@ -46,6 +47,10 @@ final class ServiceCalls {
     String token = UUID.randomUUID().toString();
     countsByToken.put(token, count);
     return token;
+  }
+
+  Set<String> tokens() {
+    return Set.copyOf(countsByToken.keySet());
   }
 
   /** Follows the function. Returns the tokens of the calls that are rolled back or uncounted, each with the error for a write. */

@@ -1,7 +1,9 @@
 package io.github.assenttx.integration;
 
 import static io.github.assenttx.integration.Await.failure;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 
+import io.github.assenttx.AbortedException;
 import io.github.assenttx.Assent;
 import io.github.assenttx.AssentException;
 import io.github.assenttx.Lock;
@@ -83,5 +85,27 @@ final class CallsInSavepoints {
   /** Checks a write behind a join that only reads. */
   void checkChain(CallsInSavepoints further) {
     fails(call(further::write, SHARED));
+  }
+
+  /** Checks the retry of a join that has failed after a call. The retry makes no call. */
+  void checkRetry(CallsInSavepoints further) {
+    assertThrows(AbortedException.class, () -> caller.run(tx -> {
+      failAfter(tx, further::write);
+      try {
+        write(tx);
+      } catch (CompletionException e) {
+        throw (RuntimeException) e.getCause();
+      }
+    }));
+    caller.run(tx -> {
+      failAfter(tx, further.call(_ -> {}, SHARED));
+      write(tx);
+    });
+  }
+
+  private void failAfter(Tx tx, Consumer<Tx> furtherCall) {
+    failure(CompletionException.class, "out of stock", () -> call(furtherCall.andThen(_ -> {
+      throw new IllegalStateException("out of stock");
+    }), KEY).accept(tx));
   }
 }

@@ -186,7 +186,9 @@ public class OwnEntryTest {
       Assent called = servers.coordinator.client().own("ledger", Database.of(ledgerPool)).build();
       CallsInSavepoints calls = new CallsInSavepoints(assent, called);
       calls.check();
-      calls.checkChain(new CallsInSavepoints(called, servers.coordinator.client().own("depot", Database.of(depotPool)).build()));
+      var further = new CallsInSavepoints(called, servers.coordinator.client().own("depot", Database.of(depotPool)).build());
+      calls.checkChain(further);
+      calls.checkRetry(further);
 
       assent.run(tx -> { // the call does not wait for the COPY
         CopyIn copy = tx.db().unwrap(PGConnection.class).getCopyAPI().copyIn("COPY note FROM STDIN");
