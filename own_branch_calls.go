@@ -15,9 +15,15 @@ import (
 // callWait is how long a call on a plain pool waits for another goroutine's statement. Its marker then follows that statement.
 const callWait = time.Second
 
+// servedCall has the tokens that came with a request. Tx points to it, because a slice would make Tx incomparable.
+type servedCall struct{ tokens []string }
+
 // beginCall returns the tokens for a request: those that the join has received, and a new one for each branch around the call.
 func (tx *Tx) beginCall(ctx context.Context) []string {
-	tokens := slices.Clone(tx.callTokens)
+	var tokens []string
+	if tx.served != nil {
+		tokens = slices.Clone(tx.served.tokens)
+	}
 	for _, m := range tx.beginMarkers(ctx, serviceCall) {
 		tokens = append(tokens, m.call)
 		if !m.steps.wrapped {
@@ -89,7 +95,7 @@ func (tx *Tx) reportWrite(ctx context.Context, lock Lock) error {
 	if !tx.wrote.Load() {
 		return nil
 	}
-	for _, token := range tx.callTokens {
+	for _, token := range tx.served.tokens {
 		if _, err := tx.claimCall(ctx, token, lock); err != nil {
 			return err
 		}
