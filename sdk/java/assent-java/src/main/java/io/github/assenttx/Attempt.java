@@ -294,7 +294,7 @@ final class Attempt {
 
   /** Returns the tokens for a request to another service: those that a join has received, and a new one for the own branch. */
   List<String> beginCall(@Nullable LocalWork local) {
-    return local == null ? callTokens : Stream.concat(callTokens.stream(), Stream.of(local.calls().begin())).toList();
+    return local == null ? callTokens : Stream.concat(callTokens.stream(), Stream.of(local.beginCall())).toList();
   }
 
   /**

@@ -39,6 +39,9 @@ public interface LocalTransaction {
     return false;
   }
 
+  /** If the calling thread now works in another local transaction, arranges for a task to run when that one rolls back. */
+  default void onInnerRollback(Runnable task) {}
+
   /** Returns the framework's exception for an error at the prepare, or null to have it reported as an {@link AssentException}. */
   default @Nullable RuntimeException translate(SQLException error) {
     return null;

@@ -95,6 +95,13 @@ final class LocalWork implements AutoCloseable {
     return steps.count();
   }
 
+  /** Returns the token of a new call to another service. */
+  String beginCall() {
+    String token = calls.begin();
+    transaction.onInnerRollback(() -> calls.noteInnerRollback(token));
+    return token;
+  }
+
   ServiceCalls calls() {
     return calls;
   }

@@ -21,9 +21,13 @@ final class ServiceCalls {
   private static final long WAIT_MILLIS = 1000;
   /** MySQL's driver rejects a statement with this state while a result streams. */
   private static final String STREAMING = "S1000";
+  private static final String INNER_ROLLED_BACK = "STEP_IN_INNER_TRANSACTION: an inner transaction, such as REQUIRES_NEW, has rolled back "
+      + "after a call in which a service has written. That write cannot be taken back, so the transaction cannot commit: make the call "
+      + "after the inner transaction";
 
   private final StepCounter steps;
   private final Map<String, Future<StepCounter.Step>> countsByToken = new ConcurrentHashMap<>();
+  private final Set<String> undoneByInnerRollback = ConcurrentHashMap.newKeySet();
   /** A count that has outlasted its wait. Later calls share it while it is still waiting. */
   private volatile @Nullable Future<StepCounter.Step> stalled;
 
@@ -47,6 +51,11 @@ final class ServiceCalls {
     String token = UUID.randomUUID().toString();
     countsByToken.put(token, count);
     return token;
+  }
+
+  /** Notes the rollback of an inner transaction around a call. The branch's count cannot show it. */
+  void noteInnerRollback(String token) {
+    undoneByInnerRollback.add(token);
   }
 
   Set<String> tokens() {
@@ -78,6 +87,7 @@ final class ServiceCalls {
         lost.put(token, StepCounter.rolledBack());
       }
     });
+    undoneByInnerRollback.forEach(token -> lost.put(token, new AssentException(INNER_ROLLED_BACK, null)));
     return lost;
   }
 }

@@ -209,6 +209,20 @@ final class SpringTransaction implements LocalTransaction {
     return isOpen() && current().orElse(null) != this;
   }
 
+  @Override
+  public void onInnerRollback(Runnable task) {
+    if (isSuspended() && TransactionSynchronizationManager.isSynchronizationActive()) {
+      TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
+        @Override
+        public void afterCompletion(int completion) {
+          if (completion == STATUS_ROLLED_BACK) {
+            task.run();
+          }
+        }
+      });
+    }
+  }
+
   /** A violated constraint or a serialization failure would have failed the manager's commit. */
   @Override
   public @Nullable RuntimeException translate(SQLException error) {

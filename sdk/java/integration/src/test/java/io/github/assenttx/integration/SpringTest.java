@@ -7,8 +7,10 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import com.zaxxer.hikari.HikariDataSource;
 import io.github.assenttx.AbortedException;
 import io.github.assenttx.Assent;
+import io.github.assenttx.AssentException;
 import io.github.assenttx.Database;
 import io.github.assenttx.Lock;
 import io.github.assenttx.NoTransactionException;
@@ -95,6 +97,7 @@ import org.springframework.scheduling.annotation.Async;
 import org.springframework.security.config.annotation.web.builders.HttpSecurity;
 import org.springframework.security.web.SecurityFilterChain;
 import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.annotation.Propagation;
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.event.TransactionalEventListener;
@@ -262,6 +265,29 @@ class SpringTest {
         HttpRequest.newBuilder(URI.create("http://127.0.0.1:" + context.getEnvironment().getProperty("local.server.port") + "/app" + path));
     headers.forEach(request::header);
     return HTTP.send(request.build(), HttpResponse.BodyHandlers.discarding());
+  }
+
+  @Test
+  void callFailsTheBranchOnlyIfItWritesAndItsInnerTransactionRollsBack() throws Exception {
+    Postgres depot = servers.createDatabase("SELECT 1");
+    servers.coordinator.startAgent("depot", depot.uri().toString());
+    Assent assent = context.getBean(Assent.class);
+    var inner = new TransactionTemplate(context.getBean(PlatformTransactionManager.class));
+    inner.setPropagationBehavior(TransactionDefinition.PROPAGATION_REQUIRES_NEW);
+    try (HikariDataSource pool = depot.pool(3)) {
+      var calls = new CallsInSavepoints(assent, servers.coordinator.client().own("depot", Database.of(pool)).build());
+      failure(AssentException.class, "STEP_IN_INNER_TRANSACTION", () -> assent.run(tx -> inner.executeWithoutResult(status -> {
+        calls.write(tx);
+        status.setRollbackOnly();
+      })));
+      assent.run(tx -> {
+        inner.executeWithoutResult(_ -> calls.write(tx));
+        inner.executeWithoutResult(status -> {
+          tx.headers();
+          status.setRollbackOnly();
+        });
+      });
+    }
   }
 
   @Test
