@@ -12,9 +12,11 @@ import (
 	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
-var rewrite = flag.Bool("rewrite", false, "rewrite the generated rules in alerts.yaml")
+var rewrite = flag.Bool("rewrite", false, "rewrite the generated rules in alerts.yaml, and the entries in runbook.md")
 
 const (
+	rewriteCommand = "scripts/go.sh test ./internal/node/findings -run Generated -rewrite"
+
 	rulesFile = "../../../deploy/monitoring/alerts.yaml"
 	marker    = "      # The rules below are generated from internal/node/findings/kinds.go. Do not edit them in the repository.\n"
 
@@ -44,7 +46,7 @@ func TestAlertRulesAreGenerated(t *testing.T) {
 	if *rewrite {
 		testkit.NoError(t, os.WriteFile(rulesFile, []byte(want), 0o644))
 	} else if shipped != want {
-		t.Error("alerts.yaml is out of date: run scripts/go.sh test ./internal/node/findings -run Generated -rewrite")
+		t.Error("alerts.yaml is out of date: run " + rewriteCommand)
 	}
 }
 
@@ -123,6 +125,9 @@ func TestTableOfKindsIsComplete(t *testing.T) {
 		generated := slices.ContainsFunc(bySeverity, func(s Severity) bool { delay, listed := row.delays[s]; return listed && delay != measured })
 		if row.alert == "" || len(row.delays) == 0 || generated != (row.summary != "") {
 			t.Errorf("%s needs an alert, its delays, and a summary for the generated rules: %+v", kind, row)
+		}
+		if row.summary == "" && row.symptom == "" {
+			t.Errorf("%s needs a symptom for the runbook, because it has no summary", kind)
 		}
 		if named := row.scope != theCluster && !row.merged; generated && named != strings.Contains(row.summary, "%s") {
 			t.Errorf("the summary of %s must name the subject if and only if the alert has its label", kind)
