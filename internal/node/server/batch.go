@@ -176,6 +176,15 @@ func readLines(body io.Reader, l *Limits, visit func(n int, line []byte, err err
 // start admits a line and submits it in the background. It returns an error if the line is rejected.
 func (b *batch) start(ctx context.Context, n int, text []byte) error {
 	s, c := b.s, callerOf(ctx)
+	// A line gets its key even if there is no room for it. Otherwise an identical line could take that key, and then its retry.
+	sub, wait, err := b.decode(n, text)
+	if err != nil {
+		return err
+	}
+	warnings, err := b.keys.assign(n, &sub)
+	if err != nil {
+		return err
+	}
 	if err := s.rates.take(c.Name, time.Now()); err != nil {
 		return s.audit.rejection(c, err)
 	}
@@ -183,12 +192,6 @@ func (b *batch) start(ctx context.Context, n int, text []byte) error {
 	if err != nil {
 		return err
 	}
-	sub, wait, err := b.decode(n, text)
-	if err != nil {
-		leave()
-		return err
-	}
-	warnings := b.keys.assign(&sub)
 	s.spawn(func() {
 		result := lineResult{line: n, leave: leave}
 		defer func() {

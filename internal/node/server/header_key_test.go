@@ -121,16 +121,15 @@ func TestHeaderOfABatchPaysEachLineOnce(t *testing.T) {
 		name, header, services string
 		runs                   int
 	}{
-		{"identical lines both run", "k", "a b a", 3},
-		{"a retry", "k", "a b a", 0},
-		{"reordered lines", "k", "b a a", 0},
+		{"each line runs", "k", "a b", 2},
+		{"a retry", "k", "a b", 0},
+		{"reordered lines", "k", "b a", 0},
 		{"some of the lines", "k", "b", 0},
 		{"another batch with the forwarded header", "k", "c d", 2},
-		{"one more identical line", "k", "a a a", 1},
 		{"a read", "k", "reader", 1},
 		{"the same read", "k", "reader", 1},
-		{"another header", "l", "a b a", 3},
-		{"a header that is no valid key", long + "1", "a a", 2},
+		{"another header", "l", "a b", 2},
+		{"a header that is no valid key", long + "1", "a b", 2},
 		{"one that differs at its end", long + "2", "a", 1},
 	} {
 		body, before := "", len(k.ran)
@@ -148,10 +147,25 @@ func TestHeaderOfABatchPaysEachLineOnce(t *testing.T) {
 		}
 	}
 	postWithHeader(t, s, ":batch", headerPayment, rest.IdempotencyHeader, "order/4711")
-	const want = "order/4711#44b194118c0f76494affda3f14a6d5d2/1" // keys are stored, so this must never change
+	const want = "order/4711#44b194118c0f76494affda3f14a6d5d2/line" // keys are stored, so this must never change
 	if got := k.ran[len(k.ran)-1]; got != want {
 		t.Errorf("a line has the key %s, want %s", got, want)
 	}
+}
+
+// A client that resends only the second of two identical lines would get the first one's replay, and lose a payment.
+func TestHeaderOfABatchRejectsIdenticalLines(t *testing.T) {
+	a, b := operations(`{"service":"a","payload":1}`)+"\n", operations(`{"service":"b","payload":1}`)+"\n"
+	s := newServer(t, &keyKeeper{holders: map[string]*wire.Transaction{}}, Limits{})
+	wantOutcomes(t, sendBatch(t, s, strings.NewReader(a+a), rest.IdempotencyHeader, "k"),
+		map[int]string{1: "200 committed", 2: "400 INVALID_FIELD"})
+	wantOutcomes(t, sendBatch(t, newServer(t, &fake{}, Limits{}), strings.NewReader(a+a)),
+		map[int]string{1: "200 committed", 2: "200 committed"})
+
+	// The same goes for the first of the two, if the node has had no room for it.
+	full := newServer(t, &fake{}, Limits{MaxRequestsInFlight: 2})
+	wantOutcomes(t, sendBatch(t, full, strings.NewReader(b+a+a), rest.IdempotencyHeader, "k"),
+		map[int]string{1: "200 committed", 2: "429 OVERLOADED", 3: "400 INVALID_FIELD"})
 }
 
 func TestReplayWithoutBranchesIgnoresLabels(t *testing.T) {
