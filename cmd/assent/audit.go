@@ -57,6 +57,7 @@ type auditCmd struct {
 func (*auditCmd) Help() string {
 	return `Lists who settled, resolved or rolled back a transaction, changed a service or the cluster, or
 restored the cluster, and why, newest first. Requests that changed nothing are not listed.
+The actions delete, drain and remove are listed when they begin, and may not have finished.
 A bulk action is one entry; --output json lists more of its transactions.
 
   assent cluster drain n2 --reason "new kernel"

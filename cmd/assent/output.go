@@ -15,6 +15,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/search"
 	"github.com/assent-tx/assent/internal/node/server/rest"
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
+	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/text/escape"
 )
@@ -111,6 +112,25 @@ func hazardRows(w io.Writer, t *rest.Transaction) {
 	}
 }
 
+// missingParts returns the branches of a committed transaction that have not taken effect, and never will. They stay
+// listed after the transaction is resolved.
+func missingParts(t *rest.Transaction) []unfinishedGroup {
+	var lost, dropped []string
+	for _, b := range t.Branches {
+		switch name := target(b.Service, b.Action); {
+		case t.Abort != nil:
+		case b.Hazard == "rolled_back", b.Hazard == "undone":
+			lost = append(lost, name)
+		case b.State == wire.BranchDropped && (b.Settlement == nil || b.Settlement.Reason != wire.EndedByOldClusterReason):
+			dropped = append(dropped, name)
+		}
+	}
+	return slices.DeleteFunc([]unfinishedGroup{
+		{"LOST", "ended without its changes, although the transaction committed", lost},
+		{"DROPPED", "taken out of the outbox by an operator", dropped},
+	}, func(g unfinishedGroup) bool { return len(g.names) == 0 })
+}
+
 func transactionText(out io.Writer, t *rest.Transaction) {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	row(w, "TRANSACTION", t.ID)
@@ -128,7 +148,7 @@ func transactionText(out io.Writer, t *rest.Transaction) {
 		}
 	}
 	hazardRows(w, t)
-	for _, left := range unfinishedActions(t) {
+	for _, left := range slices.Concat(missingParts(t), unfinishedActions(t)) {
 		row(w, left.label, strings.Join(left.names, ", ")+": "+left.meaning)
 	}
 	if t.WaitsFor != nil {
@@ -246,7 +266,7 @@ func abortText(a *rest.Abort) string {
 		text += " by " + a.Service
 	}
 	if a.Position != nil && *a.Position > 0 { // most services have only one operation
-		text += fmt.Sprintf(" at position %d", *a.Position)
+		text += " at " + wire.DescribePosition(int(*a.Position), reason.Code(a.Reason), a.Service)
 	}
 	if a.Code != "" {
 		text += " (" + quoteIfNeeded(a.Code) + ")"

@@ -244,6 +244,10 @@ func (c *serviceDeleteCmd) Run(ctx context.Context, std *streams) error {
 		return err
 	}
 	if s.State != wire.ServiceRemoved {
+		if s.OpenTransactions == 0 && s.Health.Outbox > 0 {
+			return &exitError{exitUnknown, fmt.Errorf("%s is waiting for %d actions in its outbox: assent txn list --service %[1]s --state outbox\n"+
+				"  to drop or cancel them: assent txn settle --help", c.Name, s.Health.Outbox)}
+		}
 		left := fmt.Sprintf("%d open transactions", s.OpenTransactions)
 		if s.Health.Outbox > 0 {
 			left += fmt.Sprintf(" and %d actions in its outbox", s.Health.Outbox)
@@ -259,7 +263,7 @@ func serviceText(out io.Writer, s *rest.Service) {
 	row(w, "NAME", s.Name)
 	state := fmt.Sprintf("%s, %d open transactions", s.State, s.OpenTransactions)
 	if s.State == wire.ServiceDraining {
-		state += "; it is removed when the last one ends, and can then be registered again"
+		state += "; it is removed when none is open and its outbox is empty, and can then be registered again"
 	}
 	row(w, "STATE", state)
 	row(w, "HEALTH", healthText(s))

@@ -4823,7 +4823,7 @@ type Transaction struct {
 	// Only in the response to a begin with operations: one JSON object for each, the ticket of its own
 	// branch. Absent if the transaction is decided.
 	Tickets [][]byte `protobuf:"bytes,32,rep,name=tickets,proto3" json:"tickets,omitempty"`
-	// Between its decision and its end: the services whose keys, as listed in keys, are still locked.
+	// From its prepares to its end: the services whose keys, as listed in keys, are still locked.
 	// Its keys at other services are free.
 	LockedServices []string `protobuf:"bytes,33,rep,name=locked_services,proto3" json:"locked_services,omitempty"`
 	// The history has only its idempotency key and its outcome. Its branches and their results are
@@ -8938,8 +8938,8 @@ type AuditEntry struct {
 	// When it happened.
 	At *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
 	// settle, drop, republish, repair, resolve, rollback, register, change_address, remove_instance,
-	// accept_broker, delete, drain, undrain, remove, transfer, replicas, grow, restore, release,
-	// resolve_lost or accept_loss.
+	// accept_broker, declare_rate, delete, drain, undrain, remove, transfer, replicas, grow, restore,
+	// release, resolve_lost or accept_loss. A delete, drain or remove is recorded when it begins.
 	Action string `protobuf:"bytes,2,opt,name=action,proto3" json:"action,omitempty"`
 	// The transaction, service, node or shard. Absent: the cluster.
 	Subject string `protobuf:"bytes,3,opt,name=subject,proto3" json:"subject,omitempty"`

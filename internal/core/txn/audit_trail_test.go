@@ -58,9 +58,11 @@ func TestFullTrailOtherwiseEvictsItsOldestEntry(t *testing.T) {
 }
 
 func TestSpecialAuditActionsNeedTheirLevel(t *testing.T) {
-	s := withEntry(t, ownedState(t), AppendLevel(nil, LevelBulkAudit-1))
-	var effects []Effect
-	if err := s.Apply(200, 1, entryOf(AppendAudit(nil, &Audit{Action: AuditRepair})), &effects); !errors.Is(err, ErrFormat) {
-		t.Errorf("got %v", err)
+	for action, level := range map[AuditAction]uint32{AuditRepair: LevelBulkAudit, AuditDeclareRate: LevelRateAudit} {
+		s := withEntry(t, ownedState(t), AppendLevel(nil, level-1))
+		var effects []Effect
+		if err := s.Apply(200, 1, entryOf(AppendAudit(nil, &Audit{Action: action})), &effects); !errors.Is(err, ErrFormat) {
+			t.Errorf("%s: got %v", action, err)
+		}
 	}
 }

@@ -3,7 +3,6 @@ package console
 import (
 	"context"
 	"slices"
-	"strings"
 
 	"github.com/assent-tx/assent/internal/node/search"
 	"github.com/assent-tx/assent/internal/protocol/reason"
@@ -28,7 +27,7 @@ type branchDetail struct {
 func readTransaction(ctx context.Context, v *pageRequest) (view, error) {
 	id := v.Query.Get("id")
 	switch {
-	case search.ShortID.MatchString(strings.ToLower(id)):
+	case search.IDSuffix(id) != "":
 		return view{redirect: link("search", "q", id)}, nil
 	case !search.FullID.MatchString(id):
 		return view{}, reason.New(reason.InvalidID, "paste one id, its last 8 characters, an Idempotency-Key or a link",

@@ -26,9 +26,10 @@ import (
 var (
 	// FullID matches the id of a transaction.
 	FullID = regexp.MustCompile(`^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$`)
-	// ShortID matches the end of an id in lower case, as lists and titles display it: "transaction …0c9f31ab".
-	ShortID = regexp.MustCompile(`^(?:transaction)?[\s\p{Z}.…]*([0-9a-f]{8,12})$`)
-	// tooShortID is like ShortID, but has too few characters to identify a transaction.
+	// shortID matches the end of an id in lower case, as lists and titles display it: "transaction …0c9f31ab". An end
+	// that includes a hyphen has the id's whole last group.
+	shortID = regexp.MustCompile(`^(?:transaction)?[\s\p{Z}.…]*(?:([0-9a-f]{8,12})|[0-9a-f-]{0,22}-([0-9a-f]{12}))$`)
+	// tooShortID is like shortID, but has too few characters to identify a transaction.
 	tooShortID = regexp.MustCompile(`^(?:transaction)?[\s\p{Z}.…]*[0-9a-f]{1,7}$`)
 	// keyDecoration matches the heading and the mode that are printed around a key.
 	keyDecoration = regexp.MustCompile(`^KEY(?: STILL LOCKED)?\s+|\s+\(?(?:exclusive|shared|update)\)?$`)
@@ -55,8 +56,8 @@ func Parse(text string) (list []Reading, _ error) {
 	list = append(list, qualified...)
 	if id := input.TransactionID(plain); FullID.MatchString(id) {
 		list = append(list, Reading{ID: id})
-	} else if m := ShortID.FindStringSubmatch(strings.ToLower(plain)); m != nil {
-		list = append(list, Reading{IDSuffix: m[1]})
+	} else if suffix := IDSuffix(plain); suffix != "" {
+		list = append(list, Reading{IDSuffix: suffix})
 	}
 	list = append(list, bare...)
 	// a key's control characters are printed in quotes
@@ -68,6 +69,14 @@ func Parse(text string) (list []Reading, _ error) {
 			"%.60q is not a transaction id, a label or a key", text)
 	}
 	return list, nil
+}
+
+// IDSuffix returns the digits to search for if text is the end of an id, and otherwise "".
+func IDSuffix(text string) string {
+	if m := shortID.FindStringSubmatch(strings.ToLower(text)); m != nil {
+		return m[1] + m[2]
+	}
+	return ""
 }
 
 // Hint returns a sentence on why a search for text may have found nothing, or "".

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"strings"
@@ -63,7 +64,7 @@ func (f *searchFilters) readings(service string) ([]search.Reading, error) {
 
 // query parses the other filters, and adds them to those of a list.
 func (f *searchFilters) query(list wire.ListQuery, now time.Time) (q wire.SearchQuery, err error) {
-	q = wire.SearchQuery{ListQuery: list, IDSuffix: strings.ToLower(f.idSuffix)}
+	q = wire.SearchQuery{ListQuery: list, IDSuffix: cmp.Or(search.IDSuffix(f.idSuffix), f.idSuffix)}
 	if q.IdempotencyKey, err = idempotencyKey(f.idempotencyKey); err != nil {
 		return q, err
 	}

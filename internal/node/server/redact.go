@@ -32,6 +32,9 @@ var coordinatorAborts = []reason.Code{
 func (c *caller) redacted(t wire.Transaction) wire.Transaction {
 	if !c.Has(access.Read) {
 		t = withoutOtherIDs(t)
+		if t.Abort != nil && t.Abort.ByOperator() { // the operator's name and reason belong to the audit trail
+			t.Abort = &wire.Abort{Reason: t.Abort.Reason, Message: reason.OperatorRollback, Retry: t.Abort.Retry}
+		}
 		if !c.owns(&t) { // any service can join a transaction, and must not learn what else it is about
 			t.OmitSubject()
 		}

@@ -520,7 +520,7 @@ aborts:
     doc: The timeout or `--max-lock-wait` expired while the transaction waited for a lock, or too little time was left to use a key that others wait for. A wait for a stuck reservation also ends if it delays other reservations.
   - code: CLIENT_ROLLBACK
     summary: a client requested the rollback
-    doc: A client requested the rollback, or a called service failed to join.
+    doc: A client or an operator requested the rollback, or a called service failed to join. With the `read` role, the message has the operator's name and reason.
   - code: DEADLOCK
     retry: "yes"
     summary: was the youngest transaction in a wait cycle
