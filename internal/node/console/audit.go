@@ -22,11 +22,11 @@ type auditRow struct {
 	Omitted int           // changes that are counted but not listed
 }
 
-// auditLabels has the words that precede the subject of each action.
+// auditLabels has the words that precede the subject of each action. A drain or a removal is recorded when it begins.
 var auditLabels = map[string]string{
 	"settle":          "Settled a branch of",
 	"drop":            "Dropped a message of",
-	"republish":       "Republished a message of",
+	"republish":       "Asked to republish a message of",
 	"repair":          "Repaired a reservation of",
 	"resolve":         "Resolved the hazard of",
 	"rollback":        "Rolled back",
@@ -34,10 +34,11 @@ var auditLabels = map[string]string{
 	"change_address":  "Changed the address of",
 	"remove_instance": "Removed an instance of",
 	"accept_broker":   "Accepted another broker for",
-	"delete":          "Deleted",
-	"drain":           "Drained",
-	"undrain":         "Stopped draining",
-	"remove":          "Removed",
+	"declare_rate":    "Declared the rate of",
+	"delete":          "Began removing",
+	"drain":           "Began draining",
+	"undrain":         "Stopped draining or removing",
+	"remove":          "Began removing",
 	"transfer":        "Transferred leadership of",
 	"replicas":        "Set the number of replicas",
 	"grow":            "Grew the cluster",
@@ -51,7 +52,7 @@ var auditLabels = map[string]string{
 var bulkLabels = map[string]string{
 	"settle":    "Settled %s branches",
 	"drop":      "Dropped %s messages",
-	"republish": "Republished %s messages",
+	"republish": "Asked to republish %s messages",
 	"repair":    "Repaired reservations, in %s steps",
 	"resolve":   "Resolved %s transactions",
 	"rollback":  "Rolled back %s transactions",

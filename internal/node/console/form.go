@@ -8,6 +8,7 @@ import (
 	"net/http"
 
 	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/text/input"
 )
 
@@ -48,6 +49,9 @@ type answer struct{ Value, Label, Help string }
 
 type field struct{ Name, Label, Value string }
 
+// MaxReasonBytes returns the limit on the reason, which the script applies while the operator types.
+func (*form) MaxReasonBytes() int { return wire.MaxReasonBytes }
+
 // add appends e to the preview, unless it affects nothing.
 func (f *form) add(e effect) {
 	if e.N > 0 {
@@ -60,9 +64,11 @@ func countedEffect(n int, one, many, text string) effect {
 	return effect{N: n, Text: plural(n, one, many) + " " + text}
 }
 
+// shownItems is the number of an effect's items that the preview names.
+const shownItems = 6
+
 func (e effect) listing(items []string, show func(string) template.HTML) effect {
-	const shown = 6
-	for _, item := range items[:min(len(items), shown)] {
+	for _, item := range items[:min(len(items), shownItems)] {
 		e.Items = append(e.Items, show(item))
 	}
 	return e

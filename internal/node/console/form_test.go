@@ -106,7 +106,7 @@ func TestKeysOfALostServiceAreFreedFromTheFirstPage(t *testing.T) {
 	b.tabTo("as committed")
 	b.press(" ")
 	b.confirm("fire")
-	b.see("You settled 3 branches and rolled back 2 transactions.", "The locks are released")
+	b.see("You settled 4 branches and rolled back 2 transactions.", "The locks are released")
 	for _, id := range committed {
 		w.reach(id, "committed")
 	}

@@ -55,6 +55,9 @@ func readService(ctx context.Context, v *pageRequest) (view, error) {
 		d.Rate = formatRate(rate)
 	}
 	d.Buttons = slices.Concat(v.serviceButtons(&s), v.offer("Declare rate…", "rate", "service", s.Name))
+	if failing(&s.Health) && s.OpenTransactions+s.Health.Outbox > 0 {
+		d.Buttons = append(d.Buttons, v.offer("Settle manually…", "settle", "service", s.Name)...)
+	}
 	return view{Title: s.Name, Data: d}, nil
 }
 
@@ -91,38 +94,43 @@ func instanceLabel(name string) string {
 	return "instance " + name
 }
 
-// serviceOfInstance is like formService, but also ends the form if its instance has registered again since the preview.
-func (v *pageRequest) serviceOfInstance(ctx context.Context) (wire.Service, error) {
+// serviceOfInstance is like formService, but also ends the form if its instance is gone, or has registered again since
+// the preview. It returns the instance too.
+func (v *pageRequest) serviceOfInstance(ctx context.Context) (wire.Service, *wire.Instance, error) {
 	s, err := v.formService(ctx)
-	for _, instance := range s.Instances {
-		if err == nil && instance.Name == v.Query.Get("instance") && !v.pin("updated", strconv.FormatInt(instance.Updated.UnixMilli(), 10)) {
-			err = &staleFormError{text: "That instance of " + s.Name + " has registered again since you opened the form."}
-		}
+	if err != nil {
+		return s, nil, err
 	}
-	return s, err
+	name := v.Query.Get("instance")
+	at := slices.IndexFunc(s.Instances, func(v wire.Instance) bool { return v.Name == name })
+	switch {
+	case at < 0 && name == wire.Nameless && len(s.Instances) == 0: // a service lists its nameless instance only beside others
+		return s, nil, nil
+	case at < 0:
+		return s, nil, alreadyDone("That instance of %s is no longer registered.", s.Name)
+	case !v.pin("updated", strconv.FormatInt(s.Instances[at].Updated.UnixMilli(), 10)):
+		return s, nil, &staleFormError{text: "That instance of " + s.Name + " has registered again since you opened the form."}
+	}
+	return s, &s.Instances[at], nil
 }
 
 func previewRemoveInstance(ctx context.Context, v *pageRequest) (view, error) {
-	s, err := v.serviceOfInstance(ctx)
+	s, instance, err := v.serviceOfInstance(ctx)
 	if err != nil {
 		return view{}, err
 	}
 	name, title := v.Query.Get("instance"), "Remove an instance of "+s.Name
-	at := slices.IndexFunc(s.Instances, func(v wire.Instance) bool { return v.Name == name })
-	switch {
-	case len(s.Instances) < 2:
+	if len(s.Instances) < 2 {
 		return nothingToDo(title, "%s has only one instance, which cannot be removed.", s.Name)
-	case at < 0:
-		return nothingToDo(title, "That instance of %s is not registered.", s.Name)
 	}
 	f := &form{Lead: "Stop " + instanceLabel(name) + " first. If it is still running, it may register again.", Button: "Remove instance"}
-	f.add(effect{N: 1, Text: "instance gets no more calls."}.listing([]string{s.Instances[at].Address}, asCode))
+	f.add(effect{N: 1, Text: "instance gets no more calls."}.listing([]string{instance.Address}, asCode))
 	f.add(countedEffect(len(s.Instances)-1, "other instance takes", "other instances take", "over its calls and its prepared branches."))
 	return view{Title: title, Data: f}, nil
 }
 
 func removeInstance(ctx context.Context, v *pageRequest) (flash, error) {
-	if _, err := v.serviceOfInstance(ctx); err != nil {
+	if _, _, err := v.serviceOfInstance(ctx); err != nil {
 		return flash{}, err
 	}
 	at := wire.InstanceRef{Service: v.Query.Get("service"), Instance: v.Query.Get("instance")}

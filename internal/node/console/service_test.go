@@ -83,7 +83,7 @@ func TestHealthyServiceIsMovedLimitedAndRemovedFromItsRow(t *testing.T) {
 	b.see("It accepts 2.5 calls a second", moved.URL)
 	b.use("Drain and remove")
 	b.confirm("retired")
-	b.arrive(w.console+"audit", "Deleted bank", "Changed the address of bank from "+bank.URL+" to "+moved.URL)
+	b.arrive(w.console+"audit", "Began removing bank", "Changed the address of bank from "+bank.URL+" to "+moved.URL)
 }
 
 func TestFailureIsShownOnlyWhileItLasts(t *testing.T) {

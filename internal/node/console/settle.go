@@ -72,6 +72,9 @@ func previewSettle(ctx context.Context, v *pageRequest) (view, error) {
 			"Settled transactions stay listed, so you can check the data afterwards. " + reservationSettleWarning,
 		Button: "Settle " + count(len(o.ids), "transaction", "transactions"), Final: true, Hidden: map[string]string{},
 	}
+	if o.onlyMessages() {
+		f.Lead = "Use this for a service that is permanently gone. Assent stops retrying its messages. Their transactions stay committed."
+	}
 	if o.more {
 		f.Lead += truncatedNotice
 	}
@@ -106,7 +109,8 @@ func previewSettle(ctx context.Context, v *pageRequest) (view, error) {
 		}
 	}
 	f.add(countedEffect(len(undecided), "undecided transaction that needs this service is",
-		"undecided transactions that need this service are", "rolled back.").listing(undecided, idLink))
+		"undecided transactions that need this service are",
+		"rolled back. Branches that have reached the service are settled too.").listing(undecided, idLink))
 	f.add(countedEffect(len(o.withCheck), "transaction with a check stays",
 		"transactions with a check stay", "open. "+pendingCheckAdvice).listing(o.withCheck, idLink).withWarning())
 	return view{Title: title, Data: f}, nil

@@ -2,6 +2,7 @@ package console
 
 import (
 	"context"
+	"fmt"
 	"strconv"
 
 	"github.com/assent-tx/assent/internal/protocol/reason"
@@ -26,6 +27,11 @@ func (e *staleFormError) title() string {
 	return "Nothing has changed"
 }
 
+// alreadyDone returns the error for a form whose change has been made before.
+func alreadyDone(format string, args ...any) error {
+	return &staleFormError{done: true, text: fmt.Sprintf(format, args...)}
+}
+
 // gone returns the error for a subject that no longer exists. kind is "node" or "service".
 func (v *pageRequest) gone(kind, name string, replaced bool) error {
 	e := &staleFormError{done: v.page.removes == kind, text: name + " is already gone."}
@@ -48,7 +54,7 @@ func (v *pageRequest) formService(ctx context.Context) (wire.Service, error) {
 	name := v.Query.Get("service")
 	s, err := v.api.Service(ctx, name)
 	switch {
-	case hasReason(err, reason.NotFound) && v.Query.Has("generation"):
+	case hasReason(err, reason.NotFound) && (v.Query.Has("generation") || v.page.removes == "service"): // as after the Back button
 		if v.posted("reason") {
 			v.Query.Del("back") // the previous page may have been about the service
 		}

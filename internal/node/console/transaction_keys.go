@@ -3,15 +3,13 @@ package console
 import (
 	"html/template"
 	"slices"
-	"strings"
 
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// stillLocked reports whether the transaction is known to hold the key. A decided transaction releases the keys of each
-// service once that service has acknowledged the decision.
+// stillLocked reports whether the transaction is known to hold the key.
 func stillLocked(t *wire.Transaction, k *wire.ServiceLock) bool {
-	return t.State == wire.TxnPreparing || slices.Contains(t.LockedServices, k.Service)
+	return slices.Contains(t.LockedServices, k.Service)
 }
 
 func keyName(k *wire.ServiceLock) string {
@@ -21,23 +19,31 @@ func keyName(k *wire.ServiceLock) string {
 	return k.Service + "/" + k.Key
 }
 
-// RowKeys returns the keys that the transaction's row shows. If a service keeps it waiting, they are those that stay
-// locked there. Otherwise the first key identifies a row that has no labels.
-func (s statusSummary) RowKeys() string {
-	var locked []string
+// fewKeys is the number of locked keys that a row names.
+const fewKeys = 3
+
+// RowKeys returns the lines about keys that the transaction's row shows. They name the keys that are locked, first those
+// at the service that keeps the transaction waiting. Otherwise the first key identifies a row that has no labels.
+func (s statusSummary) RowKeys() []string {
+	var awaited, others []string
 	for i := range s.Keys {
-		k := &s.Keys[i]
-		if stillLocked(s.Transaction, k) && (s.Terminal() || s.Awaited != nil && s.Awaited.Service == k.Service) {
-			locked = append(locked, keyName(k))
+		switch k := &s.Keys[i]; {
+		case !stillLocked(s.Transaction, k):
+		case s.Awaited != nil && s.Awaited.Service == k.Service:
+			awaited = append(awaited, "locks "+keyName(k))
+		default:
+			others = append(others, "locks "+keyName(k))
 		}
 	}
-	if len(locked) > 0 {
-		return "locks " + strings.Join(locked, ", ")
+	if locked := slices.Concat(awaited, others); len(locked) > fewKeys {
+		return append(locked[:fewKeys], "and "+number(len(locked)-fewKeys)+" more")
+	} else if len(locked) > 0 {
+		return locked
 	}
 	if at := slices.IndexFunc(s.Keys, func(k wire.ServiceLock) bool { return k.Key != wire.WholeService }); at >= 0 && len(s.Labels) == 0 {
-		return keyName(&s.Keys[at])
+		return []string{keyName(&s.Keys[at])}
 	}
-	return ""
+	return nil
 }
 
 type keyRow struct {

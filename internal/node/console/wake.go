@@ -21,13 +21,14 @@ func wakeService(ctx context.Context, v *pageRequest) (flash, error) {
 		return flash{Text: name + " is still not responding.", ServiceError: w.Error, Critical: true, WhileFailing: name}, nil
 	case w.Responded == 0:
 		return flash{Text: "Calls to " + name + " still fail.", ServiceError: w.Error, Critical: true, WhileFailing: name}, nil
+	case w.Responded < w.Called:
+		text := fmt.Sprintf("%s responded to %s of the %s calls that were retried.", name, number(w.Responded), number(w.Called))
+		return flash{Text: text, ServiceError: w.Error, Critical: true, WhileFailing: name}, nil
 	}
-	t := flash{
-		Text:         fmt.Sprintf("%s responded for %s of %s.", name, number(w.Responded), count(w.Called, "branch", "branches")),
-		ServiceError: w.Error, Critical: w.Responded < w.Called,
-	}
-	if t.Critical {
-		t.WhileFailing = name
+	// Only a few calls are retried at once, so their number says nothing about the work that waits.
+	t := flash{Text: name + " is responding."}
+	if n := w.Service.OpenTransactions; n > 0 {
+		t.More = count(n, "transaction is", "transactions are") + " still open there. Assent continues with " + plural(n, "it.", "them.")
 	}
 	return t, nil
 }

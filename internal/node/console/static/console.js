@@ -137,6 +137,14 @@ const logouts = new BroadcastChannel(`logout ${new URL(".", import.meta.url).pat
 if (document.getElementById("logged-out")) logouts.postMessage(null);
 else if (document.querySelector("[action$=logout]")) logouts.addEventListener("message", reload);
 
+// The node limits a reason's bytes, whereas maxlength counts characters, and cuts off pasted text without a word.
+document.addEventListener("input", ({ target: box }) => {
+  if (!(box instanceof HTMLTextAreaElement) || !box.dataset.maxBytes) return;
+  const bytes = new TextEncoder().encode(box.value.trim()).length;
+  const limit = Number(box.dataset.maxBytes);
+  box.setCustomValidity(bytes > limit ? `Shorten the reason: it has ${bytes} bytes, and at most ${limit} are allowed.` : "");
+});
+
 // An action may take seconds. Ignore a second click, which would cancel and restart it.
 document.addEventListener("submit", (event) => {
   if (!(event.target instanceof HTMLFormElement) || event.target.method !== "post") return;
