@@ -22,10 +22,14 @@ import (
 
 // startAgent runs a PostgreSQL agent, named bank, until the test ends.
 func (w *world) startAgent(dsn, operations string) {
-	t := w.t
 	database := &postgres.Settings{Connection: agent.Connection{DSN: dsn}}
 	database.Operations = operations
-	a, err := agent.Start(t.Context(), &agent.Settings{Service: "bank", Listen: "127.0.0.1:0", Coordinator: w.URL(), Database: database},
+	w.runAgent("bank", database)
+}
+
+func (w *world) runAgent(service string, database agent.Opener) {
+	t := w.t
+	a, err := agent.Start(t.Context(), &agent.Settings{Service: service, Listen: "127.0.0.1:0", Coordinator: w.URL(), Database: database},
 		&agent.Process{
 			Registry: prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler),
 			Guard: func(h http.Handler, _ string) http.Handler { return h },
