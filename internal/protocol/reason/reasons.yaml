@@ -513,7 +513,7 @@ aborts:
     doc: A participant refused. The message is the participant's.
   - code: TIMEOUT
     summary: timed out while waiting for participants
-    doc: The transaction's [timeout](../start/timeouts.md) expired. The message says what it was waiting for. A submission that waited for an unreachable service has no branches.
+    doc: The transaction's [timeout](timeouts.md) expired. The message says what it was waiting for. A submission that waited for an unreachable service has no branches.
   - code: LOCK_TIMEOUT
     retry: "yes"
     summary: timed out while waiting for a lock
