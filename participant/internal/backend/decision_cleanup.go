@@ -139,7 +139,7 @@ func (m *forgottenMarks) remove(ctx context.Context, tx *sql.Tx, from, to string
 		return m.Remove(ctx, tx, ids)
 	}
 	m.warnOfNamesake.Do(func() {
-		m.branches.Log.Warn("marks in the format of 0.6.0 are kept, because another installation in this database may have written them: "+
+		m.branches.Log.Warn("marks that do not name their installation are kept, because they may belong to another one in this database: "+
 			"upgrade all nodes and agents, and see docs/reference/sql.md#the-table-of-marks", "other", other)
 	})
 	m.shared = m.own
