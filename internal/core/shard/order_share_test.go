@@ -105,7 +105,9 @@ func TestOneMessageThatLooksLikeAnOutageLeavesRoomForOthers(t *testing.T) {
 		r.sh.cfg.MaxOutboxActions = 80
 		r.commit(1, "k", "1")
 		fail(r)
-		r.fillKey("k")
+		if _, err := r.fillKey("k"); !strings.Contains(err.Message, `"k"`) {
+			t.Errorf("%s: the rejection does not name the key: %v", name, err)
+		}
 		if err := r.offerOrdered("m", "other"); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}

@@ -10,9 +10,14 @@ import (
 // taken them. Each keeps its full timeout. A key that is in demand is thus taken only once, because every submission that
 // waits with that key extends its rest. See TestImpatientCustomersAreServedBesideAFailedOne.
 
-// maxQuietTests is how many such submissions may be within their timeout, in all shards. It bounds their prepared branches
-// at the healthy services.
-const maxQuietTests = 32
+const (
+	// maxQuietTests is how many such submissions may be within their timeout, in all shards. It bounds their prepared
+	// branches at the healthy services.
+	maxQuietTests = 32
+	// A key is in demand for demandTimeouts times the timeout of a submission that waits with it. With a longer time, no
+	// key of a small set would ever be quiet. See TestImpatientCustomersAreServedFromASmallCatalog.
+	demandTimeouts = 2
+)
 
 // quietTests has the submissions that have begun without a wait, to test a suspect service.
 type quietTests struct {
@@ -32,12 +37,12 @@ func (q *quietTests) admits(w *newWork, nowUs int64, shards uint32) bool {
 }
 
 func (q *quietTests) start(w *newWork, nowUs int64) {
-	q.deadlinesUs = append(q.deadlinesUs, nowUs+int64(w.TimeoutMs)*1000)
+	q.deadlinesUs = append(q.deadlinesUs, nowUs+w.timeoutUs())
 	if q.resting == nil {
 		q.resting = map[string]int64{}
 	}
 	for _, key := range w.exclusiveKeys() {
-		q.resting[key] = w.restsUntilUs(nowUs)
+		q.resting[key] = nowUs + keyRest*w.timeoutUs()
 	}
 }
 
@@ -45,10 +50,9 @@ func (q *quietTests) start(w *newWork, nowUs int64) {
 func (q *quietTests) noteDemand(w *newWork, nowUs int64) {
 	for _, key := range w.exclusiveKeys() {
 		if untilUs, taken := q.resting[key]; taken {
-			q.resting[key] = max(untilUs, w.restsUntilUs(nowUs))
+			q.resting[key] = max(untilUs, nowUs+demandTimeouts*w.timeoutUs())
 		}
 	}
 }
 
-// restsUntilUs assumes that the submission would hold its keys until its timeout.
-func (w *newWork) restsUntilUs(nowUs int64) int64 { return nowUs + keyRest*int64(w.TimeoutMs)*1000 }
+func (w *newWork) timeoutUs() int64 { return int64(w.timeoutMs()) * 1000 }

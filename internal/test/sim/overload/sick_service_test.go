@@ -143,6 +143,24 @@ func TestImpatientCustomersAreServedBesideAFailedOne(t *testing.T) {
 	})
 }
 
+// The failed customer's orders have taken each of ten products before the others order. Those then need a quiet product to
+// clear the service, and may still queue behind a failing order.
+func TestImpatientCustomersAreServedFromASmallCatalog(t *testing.T) {
+	fromCatalog := func(customer string, seed uint64) client {
+		return submits(func(n int) []wire.Operation {
+			return []wire.Operation{op("stock", rand.New(rand.NewPCG(uint64(n), seed)).IntN(10)), ordersOf(customer)(n)[1]}
+		})
+	}
+	withSickService(t, func(t *testing.T, w *world, failure time.Duration) {
+		w.register("payments", &service{fault: servesOnly("healthy", failure)})
+		w.offer(fromCatalog("failed", 105), phase{400, 0.3})
+		healthy := w.offer(fromCatalog("healthy", 106).givingUpAfter(3*time.Second), phase{190, 0}, phase{200, 0.3})
+		if commits := healthy.commits(); 2*commits < len(healthy.results) {
+			t.Errorf("most orders fail: %v", healthy)
+		}
+	})
+}
+
 func TestProviderThatFailsAtRandomLosesNoOrder(t *testing.T) {
 	withSickService(t, func(t *testing.T, w *world, failure time.Duration) {
 		dice := rand.New(rand.NewPCG(1, 2))
