@@ -964,7 +964,8 @@ type SubmitTransactionRequest struct {
 	// The time allowed until the decision: 10 ms to 10 minutes, or to 30 days if the transaction has
 	// only actions. Absent: the server's default (10 s).
 	Timeout *durationpb.Duration `protobuf:"bytes,3,opt,name=timeout,proto3" json:"timeout,omitempty"`
-	// When to respond. Absent: decided, or completed if a service is registered with isolation
+	// When to respond. Absent: an abort at the decision, and a commit when it has completed, or else
+	// a second after the decision. Absent means completed if a service is registered with isolation
 	// "participant" or an operation has a commute lock.
 	Wait WaitMode `protobuf:"varint,4,opt,name=wait,proto3,enum=assent.v1.WaitMode" json:"wait,omitempty"`
 	// Names and values by which the transaction can be found: at most 8, and 512 bytes in all. They
@@ -5904,7 +5905,8 @@ type Action struct {
 	// the same type as do.
 	UndoRequest *structpb.Struct `protobuf:"bytes,18,opt,name=undo_request,proto3" json:"undo_request,omitempty"`
 	// The rule that derives order keys from the payload of an after-commit action without "order".
-	// The only one is kafka_key. It applies once any instance has registered it.
+	// The only one is kafka_key. It applies once any instance has registered it. The value "list" is
+	// reserved for Assent's agents.
 	OrderBy string `protobuf:"bytes,19,opt,name=order_by,proto3" json:"order_by,omitempty"`
 	// URL that receives the messages with one order key, in place of do. A call may have the header
 	// Assent-After, and must then take effect only after the message that it names. It applies once
