@@ -172,7 +172,9 @@ func (c *Cluster) step(s placement.Step) error {
 	var err error
 	switch s := s.(type) {
 	case placement.Place:
-		_, err = placeCall.at(ctx, c, 0, placementRequest{s.Shard, s.Voters})
+		if err = c.registerAbsent(ctx, s.Voters); err == nil {
+			_, err = placeCall.at(ctx, c, 0, placementRequest{s.Shard, s.Voters})
+		}
 	case placement.AddLearner:
 		err = c.change(ctx, change{s.Shard, "learn", s.Member})
 	case placement.Promote:
@@ -188,6 +190,24 @@ func (c *Cluster) step(s placement.Step) error {
 		c.log.Info("balancing", "step", fmt.Sprintf("%T%+v", s, s))
 	}
 	return err
+}
+
+// registerAbsent adds those voters to the member table that have not registered themselves, such as a founder that stopped
+// right after the cluster had formed. A placement that names a member outside the table is rejected.
+func (c *Cluster) registerAbsent(ctx context.Context, voters []string) error {
+	c.table.Lock()
+	defer c.table.Unlock()
+	r := c.running.Load()
+	table, _ := r.driver.Members()
+	for _, m := range c.withReplicas(r, table) {
+		if slices.Contains(table, m) || !slices.Contains(voters, m.ID) {
+			continue
+		}
+		if _, err := c.putMember(ctx, r.driver, txn.Member{ID: m.ID, Name: m.Name, Peer: m.Peer}, 0); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (c *Cluster) change(ctx context.Context, q change) error {
