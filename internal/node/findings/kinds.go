@@ -159,6 +159,7 @@ var kinds = map[Kind]kindRow{
 		alert: "AssentValidationsSkipped", scope: aService, badge: "Validations skipped",
 		delays:  delays{Warning: 5 * time.Minute, Notice: 15 * time.Minute},
 		summary: "Messages to %s are accepted without their validation",
+		symptom: "Messages to a service are accepted without their validation, so an invalid message stays in the outbox.",
 	},
 	Hazard: {
 		alert: "AssentHazardOpen", scope: aService, badge: "Hazard", merged: true,
@@ -191,7 +192,8 @@ var kinds = map[Kind]kindRow{
 		alert: "AssentOrderKeyLagging", scope: aService, badge: "Order key lagging", delays: delays{Warning: 5 * time.Minute},
 		summary: "An order key of %s lags",
 		symptom: "A message has waited for 30 s behind others with its order key. The first one may be " +
-			"[failing](#a-message-keeps-failing) or [held](#after-commit-actions-are-held).",
+			"[failing](#a-message-keeps-failing) or [held](#after-commit-actions-are-held). " +
+			"A Kafka record's key is an order key too, unless the payload has `\"unordered\":true`.",
 	},
 	BrokerUnconfirmed: {
 		alert: "AssentBrokerUnconfirmed", scope: aService, badge: "Broker unconfirmed", delays: delays{Warning: 15 * time.Minute},
@@ -234,8 +236,9 @@ var kinds = map[Kind]kindRow{
 	},
 	CommitsLost: {
 		alert: "AssentCommitsLost", scope: aService, badge: "Commits lost", delays: delays{Critical: 0},
-		summary:   "The database of %s has lost commits",
-		symptom:   "A service's database lacks committed work, usually after a restore or an asynchronous failover.",
+		summary: "The database of %s has lost commits",
+		symptom: "A service's database lacks committed work, usually after a restore or an asynchronous failover. " +
+			"Or it has a local commit that Assent has aborted, or that a restored cluster does not know.",
 		procedure: "[Reconcile](" + docs + "guides/reconcile.md#after-a-database-has-lost-commits)",
 	},
 	JointBranchStuck: {
@@ -345,6 +348,8 @@ var kinds = map[Kind]kindRow{
 	NodeCannotCall: {
 		alert: "AssentNodeCannotCall", scope: aNode, delays: delays{Warning: time.Minute, Notice: 15 * time.Minute},
 		summary: "Node %s could not call some services as a leader",
+		symptom: "A voter lacks a credential, a key or a connection that a service needs, so its calls would fail if it became the " +
+			"leader. Repair it before you restart another node.",
 	},
 	NodeDiverged: {
 		alert: "AssentReplicaDiverged", scope: aNode, delays: delays{Critical: 0},
@@ -404,8 +409,9 @@ var kinds = map[Kind]kindRow{
 	},
 	FileUnusable: {
 		alert: "AssentFileUnusable", scope: anyHolder, delays: delays{Critical: measured, Warning: measured},
-		symptom: "A changed file is unusable. The node keeps the previous content, so **a token that you revoked still works " +
-			"there.** The finding is critical if the data directory is gone: take a backup before you stop the node.",
+		symptom: "A changed file is unusable, or the keys of a JWT issuer cannot be fetched. The node keeps the previous content, so " +
+			"**a token that you revoked still works there,** and a restart may fail. " +
+			"The finding is critical if the data directory is gone: take a backup before you stop the node.",
 	},
 	FileExposed: {
 		alert: "AssentFileExposed", scope: ownNode, delays: delays{Warning: measured},
