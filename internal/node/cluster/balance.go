@@ -275,7 +275,7 @@ func applyFlags(v *wire.Member, q *memberFlags) {
 		v.Draining = *q.Draining
 	}
 	if q.Leaving != nil && *q.Leaving != v.Leaving {
-		v.Leaving, v.RemovalObstacle = *q.Leaving, ""
+		v.Leaving, v.RemovalObstacle, v.RemovalWaitsFor = *q.Leaving, "", nil
 	}
 }
 

@@ -17,21 +17,25 @@ func (c *Cluster) explainRemovals(r *running, members []wire.Member) {
 	if !complete { // a shard has no leader, which is the greater problem
 		return
 	}
-	var obstacles []string
-	for _, m := range v.Members {
-		switch {
-		case m.Gone:
-		case !m.Up:
-			obstacles = append(obstacles, nameOf(m.ID)+" is down")
-		case m.Draining && slices.ContainsFunc(members, func(o wire.Member) bool { return o.ID == m.ID && o.Draining }):
-			obstacles = append(obstacles, nameOf(m.ID)+" is drained")
-		case m.Draining:
-			obstacles = append(obstacles, nameOf(m.ID)+" is stopping or low on disk space")
-		}
-	}
 	for i := range members {
-		if m := &members[i]; m.Leaving && placement.RemovalStalls(v, m.ID) {
-			m.RemovalObstacle = strings.Join(obstacles, " and ")
+		m := &members[i]
+		if !m.Leaving {
+			continue
 		}
+		var causes []string
+		for _, o := range placement.RemovalObstacles(v, m.ID) {
+			causes, m.RemovalWaitsFor = append(causes, whyUnavailable(o, members)), append(m.RemovalWaitsFor, o.ID)
+		}
+		m.RemovalObstacle = strings.Join(causes, " and ")
 	}
+}
+
+func whyUnavailable(m placement.Member, members []wire.Member) string {
+	switch {
+	case !m.Up:
+		return nameOf(m.ID) + " is down"
+	case slices.ContainsFunc(members, func(o wire.Member) bool { return o.ID == m.ID && o.Draining }):
+		return nameOf(m.ID) + " is drained"
+	}
+	return nameOf(m.ID) + " is stopping or low on disk space"
 }

@@ -101,7 +101,7 @@ func TestKeysOfALostServiceAreFreedFromTheFirstPage(t *testing.T) {
 	b.see("bank-b is still not responding", "bank-b has not responded for")
 	b.inspect("findings")
 	b.use("Settle manually")
-	b.see("4 keys are unlocked", "3 committed branches", "2 undecided transactions", hostile)
+	b.see("4 keys are unlocked", "3 committed branches", "2 undecided transactions", "unlocks keys at other services", hostile)
 	b.inspect("settle")
 	b.tabTo("as committed")
 	b.press(" ")

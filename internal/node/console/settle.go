@@ -110,7 +110,8 @@ func previewSettle(ctx context.Context, v *pageRequest) (view, error) {
 	}
 	f.add(countedEffect(len(undecided), "undecided transaction that needs this service is",
 		"undecided transactions that need this service are",
-		"rolled back. Branches that have reached the service are settled too.").listing(undecided, idLink))
+		"rolled back, which also unlocks keys at other services. Branches that have reached the service are settled too.",
+	).listing(undecided, idLink))
 	f.add(countedEffect(len(o.withCheck), "transaction with a check stays",
 		"transactions with a check stay", "open. "+pendingCheckAdvice).listing(o.withCheck, idLink).withWarning())
 	return view{Title: title, Data: f}, nil

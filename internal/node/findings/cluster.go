@@ -126,6 +126,9 @@ func (s *Snapshot) nodeDown(m *wire.Member) Finding {
 		f.Outlook = "It is being removed, which clears this."
 		f.Remedies = []Remedy{showClusterRemedy("It stays listed", "Check that the other nodes are up, and can take its replicas.")}
 	}
+	if m.RemovalObstacle != "" {
+		f.Outlook = "Its removal would clear this, but waits because " + m.RemovalObstacle + "."
+	}
 	if !f.Since.IsZero() {
 		f.Cause = "Node " + target + " has been down for " + s.age(f.Since)
 	}

@@ -547,6 +547,7 @@ var cases = []struct {
 	{"a removal waits", "warning node_down n3, warning removal_waiting n2", "waits, because n3 is down", func(w *world) {
 		w.stop(2)
 		w.cluster.Members[1].Leaving, w.cluster.Members[1].RemovalObstacle = true, "n3 is down"
+		w.cluster.Members[1].RemovalWaitsFor = []string{w.cluster.Members[2].ID}
 	}},
 	{"this node was removed", "warning node_removed n1", "assent status --url http://n3", func(w *world) {
 		w.stop(1)

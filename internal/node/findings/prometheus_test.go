@@ -78,6 +78,10 @@ func freeze(t *testing.T, name string, change func(*world)) *frozenCluster {
 	w := calm()
 	change(w)
 	c := &frozenCluster{name, NewCache(w).Get(), map[string]string{}}
+	if w.cluster.Removed { // the case is the view of the removed node alone, which is not among the members
+		c.exported[w.cluster.Node] = scrapeTwice(t, NewCollector(w))
+		return c
+	}
 	for _, m := range w.cluster.Members {
 		if m.State != wire.MemberDown {
 			w.cluster.Node = m.Name

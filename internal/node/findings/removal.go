@@ -17,11 +17,17 @@ func (s *Snapshot) removalsWaiting() (all []Finding) {
 			continue
 		}
 		node := s.nodeArgument(m.ID, m.Name)
+		var remedies []Remedy
+		for i := range s.Cluster.Members {
+			if o := &s.Cluster.Members[i]; slices.Contains(m.RemovalWaitsFor, o.ID) {
+				remedies = append(remedies, s.remediesToTakeReplicas(o)...)
+			}
+		}
 		f := Finding{
 			Kind: RemovalWaiting, Severity: Warning, Subject: node, Outlook: "It continues by itself once other nodes can take over.",
 			Cause:    "The removal of node " + node + " waits, because " + m.RemovalObstacle,
-			Affected: []Affected{{Text: "The node still votes."}},
-			Remedies: append(s.unavailableNodeRemedies(),
+			Affected: []Affected{{Text: "The node is down, but still counts as a voter."}},
+			Remedies: append(remedies,
 				Remedy{Case: "No other node can take its replicas", Advice: "Add one.", Command: "assent cluster add"},
 				Remedy{
 					Case: "The node should stay", Advice: "Cancel the removal.",
