@@ -668,6 +668,9 @@ func TestNodeReportsItsRemoval(t *testing.T) {
 	}
 	reportsRemoval := func() bool { h := gone.Health(); return !h.Ready && strings.Contains(h.Message, "was removed") }
 	w.await("the node reports its removal", reportsRemoval)
+	if up, down := gone.CountMembers(); up+down > 0 { // an outdated count would raise AssentNodeDown
+		t.Errorf("the removed node counts %d members as up and %d as down, want none", up, down)
+	}
 	// A caller that waits for the removal may be polling the removed node.
 	w.await("it no longer lists itself", func() bool {
 		v, err := gone.Cluster(t.Context())

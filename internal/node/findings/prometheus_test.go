@@ -121,7 +121,7 @@ func measurements(s *Snapshot, node string, elapsed time.Duration) string {
 	flag("assent_shards_leading", s.leads(v.Member))
 	down := 0
 	for _, m := range s.Cluster.Members {
-		if m.State == wire.MemberDown {
+		if m.State == wire.MemberDown && !s.Cluster.Removed {
 			down++
 		} else if m.Name == node {
 			flag("assent_unprotected", m.Protection == wire.ProtectionNone)
