@@ -1,6 +1,7 @@
 package shard
 
 import (
+	"cmp"
 	"container/heap"
 	"container/list"
 	"slices"
@@ -54,6 +55,7 @@ type postponements struct {
 
 	byService map[string]*line
 	lines     flow.Heap[*line, lineOrder]
+	keys      suspectKeys
 
 	// inheritedUntilUs is until when the retry of a submission that the previous leader had postponed may arrive.
 	inheritedUntilUs int64
@@ -137,13 +139,7 @@ func (s *Shard) awaitedService(id txnid.ID, w *newWork) string {
 		case l.Action != "":
 		case s.isUnreachable(l.Service):
 			return l.Service
-		case !s.isSuspect(p):
-		case timedOut && s.admitsTest(p, w), s.isUntested(p):
-			w.tests, w.lastChance, w.waited = p, timedOut, true
-		case !timedOut && p.evidence().quiet.admits(w, s.now.MonoUs, s.cfg.Shards):
-			w.tests, w.quietTest, w.waited = p, true, true
-		default:
-			p.evidence().quiet.noteDemand(w, s.now.MonoUs)
+		case s.isSuspect(p) && !s.admitsTest(l.Service, w, timedOut):
 			return l.Service
 		}
 	}
@@ -195,7 +191,8 @@ func (s *Shard) postpone(ev *Submit, w waiter, service string) {
 func (s *Shard) abortPostponed(id txnid.ID, w waiter, service string) {
 	c := txn.AbortCmd{ID: id, Reason: reason.Timeout, Service: service}
 	c.Message = service + " is unreachable, so the transaction never began"
-	if why := s.participants.byService[service].health.LastError; why != "" {
+	p := s.participants.byService[service]
+	if why := cmp.Or(p.health.LastError, p.recent.prepareError); why != "" {
 		c.Message += ": " + why
 	}
 	s.unrecorded[id] = origin{}

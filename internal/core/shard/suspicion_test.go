@@ -2,8 +2,14 @@ package shard
 
 import (
 	"fmt"
+	"strings"
 	"testing"
+
+	"github.com/assent-tx/assent/internal/core/lock"
 )
+
+// hotTransfer needs the key that is in demand at the shard of busyB.
+const hotTransfer = transfer + " X a/k"
 
 // suspectB returns a shard at which the prepares of t1 and t2 have failed at service "b" for 5 s. Each took a second.
 func suspectB(t *testing.T, shards uint32) play {
@@ -14,10 +20,43 @@ func suspectB(t *testing.T, shards uint32) play {
 	return p.do("answer t1 0 lost took=1000; answer t2 0 lost took=1000; after 5000")
 }
 
+// busyB is like suspectB, but a submission with a long timeout has since taken the key a/k, and has been rolled back at "a".
+func busyB(t *testing.T) play {
+	t.Helper()
+	return suspectB(t, 1).do("submit t8 a b awaits timeout=600000 X a/k; rollback t8; answer t8 0 ok")
+}
+
 func TestFailuresOfSeveralTransactionsMakeSubmissionsWait(t *testing.T) {
-	p := suspectB(t, 1).do("submit t3 %s", transfer).wantWaiting("b", 1)
+	p := busyB(t).do("submit t3 %s", hotTransfer).wantWaiting("b", 1)
 	p.do("answer t1 0 lost; after 250").shows("call prepare t1/0")
 	p.do("answer t1 0 yes; after 250").shows("BEGIN t3").wantNothingPostponed()
+}
+
+func TestOnlyAVoteClearsASuspectService(t *testing.T) {
+	p := busyB(t).do("submit t3 %s", hotTransfer)
+	p.do("rollback t1; answer t1 0 ok; rollback t2; answer t2 0 ok; answer t8 1 ok; after 250").wantWaiting("b", 1)
+	p.do("submit t4 undoable=b; answer t4 0 done; after 250").wantWaiting("b", 1)
+	p.do("submit t5 b; answer t5 0 no; after 250").shows("BEGIN t3")
+}
+
+func TestRollbackThatRecoversStartsOneTest(t *testing.T) {
+	p := busyB(t).do("submit t3 %s; submit t4 %s; answer t8 1 lost; after 2000", hotTransfer, hotTransfer)
+	p.do("answer t8 1 ok; after 250").shows("BEGIN t3")
+	p.do("after 1000").wantWaiting("b", 1)
+}
+
+func TestSuspectServiceVotesBeforeTheOthersPrepare(t *testing.T) {
+	for _, work := range []string{"a b", "a b undoable=c", "a b follows=c"} {
+		t.Run(work, func(t *testing.T) {
+			begun := func() play {
+				p := suspectB(t, 1).do("submit t3 %s awaits timeout=10000", work).shows("call prepare t3/1")
+				p.lacks("call prepare t3/0")
+				return p
+			}
+			begun().do("answer t3 1 yes").shows("call prepare t3/0")
+			begun().do("after 10000").shows("no vote from b")
+		})
+	}
 }
 
 func TestFailuresThatAWorkingServiceCanCauseMakeNoSubmissionWait(t *testing.T) {
@@ -37,15 +76,15 @@ func TestFailuresThatAWorkingServiceCanCauseMakeNoSubmissionWait(t *testing.T) {
 			"submit t4 b timeout=600000; submit t5 b timeout=600000; answer t4 0 lost; answer t5 0 lost; after 6000",
 	} {
 		t.Run(name, func(t *testing.T) {
-			newPlay(t, scenarioDefaults()).do("after 1; %s", before).do("submit t9 %s", transfer).shows("BEGIN t9")
+			newPlay(t, scenarioDefaults()).do("after 1; %s", before).do("submit t9 %s", transfer).shows("call prepare t9/0")
 		})
 	}
 }
 
 func TestSubmissionThatTimesOutTestsASuspectServiceOnce(t *testing.T) {
 	tested := func() play {
-		p := suspectB(t, 1).do("submit t3 %s; after 1; submit t4 %s; after 9998", transfer, transfer)
-		p.lacks("BEGIN")
+		p := busyB(t).do("submit t7 a awaits X a/k; answer t7 0 yes; answer t7 0 ok") // a bystander
+		p.do("submit t3 %s; after 1; submit t4 %s; after 9998", hotTransfer, hotTransfer).lacks("BEGIN")
 		p.do("after 1; after 1").shows("BEGIN t3").lacks("t4")
 		return p
 	}
@@ -54,32 +93,58 @@ func TestSubmissionThatTimesOutTestsASuspectServiceOnce(t *testing.T) {
 	p := tested()
 	p.do("answer t3 1 lost").shows("ABORT t3").lacks("t4")
 	p.do("after 1000").shows("t4 aborted (TIMEOUT: b is unreachable")
-	p.do("submit t5 a b awaits timeout=8998; after 8998").shows("t5 aborted").lacks("BEGIN") // the keys rest for 10 s
-	p.do("submit t6 a b awaits timeout=10; after 10").shows("BEGIN t6")
+	p.do("submit t5 a b awaits timeout=8998 X a/k; after 8998").shows("t5 aborted").lacks("BEGIN") // the key rests for 10 s
+	p.do("submit t6 a b awaits timeout=10 X a/k; after 10").shows("BEGIN t6")
 }
 
 func TestSuspectServiceIsTestedSoonerWithOtherKeys(t *testing.T) {
 	const hasty = "a b awaits timeout=250"
-	p := suspectB(t, 1).do("submit t8 %s X a/k X a/other", transfer) // afterwards, those keys are not quiet
+	p := suspectB(t, 1).do("submit t8 %s X a/k X a/other", transfer) // afterwards, those keys are in demand
 	p.do("submit t3 %s X a/k; after 250", hasty).shows("BEGIN t3")
 	p.do("submit t4 %s X a/other; after 250", hasty).shows("BEGIN t4")
 	p.do("submit t5 %s X a/k; after 250; after 250", hasty).shows("t5 aborted").lacks("BEGIN")
 }
 
-func TestSubmissionWithQuietKeysTestsASuspectServiceAtOnce(t *testing.T) {
-	const patient = "a b awaits timeout=600000"
-	p := suspectB(t, 1).do("submit t3 a b awaits timeout=100 X a/k").shows("BEGIN t3")
-	p.do("after 900; submit t4 %s X a/k", patient).wantWaiting("b", 1)
-	p.do("after 900; submit t5 %s X a/k", patient).wantWaiting("b", 2) // t4 has extended the key's rest of a second
-	for i := range maxQuietTests {
-		p.do("submit t%d %s X a/%d", 10+i, patient, i).shows(fmt.Sprint("BEGIN t", 10+i))
+func TestOnlyKeysInDemandMakeASubmissionWait(t *testing.T) {
+	const brief = "a b awaits timeout=1000"
+	for name, c := range map[string]struct {
+		before, mode string
+		waiting      int
+	}{
+		"busy":                    {"submit t3 " + brief + " X a/k; after 999", "X", 1},
+		"no longer busy":          {"submit t3 " + brief + " X a/k; after 1000", "X", 0},
+		"busy for a waiter":       {"submit t3 " + brief + " X a/k; after 500; submit t4 " + brief + " X a/k; after 999", "X", 1},
+		"another key":             {"submit t3 " + brief + " X a/other", "X", 0},
+		"shared":                  {"submit t3 " + brief + " S a/k", "S", 0},
+		"wanted":                  {"submit t3 " + brief + " S a/k; submit t4 a awaits X a/k; after 9999", "S", 1},
+		"wanted long ago":         {"submit t3 " + brief + " S a/k; submit t4 a awaits X a/k; after 10000", "S", 0},
+		"shared with a bystander": {"submit t3 " + brief + " S a/k; submit t4 a awaits S a/k", "S", 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			waiting := c.waiting + strings.Count(c.before, "t4 "+brief)
+			suspectB(t, 1).do("%s; submit t9 %s %s a/k", c.before, transfer, c.mode).wantWaiting("b", waiting)
+		})
 	}
-	p.do("submit t6 %s X a/other", patient).wantWaiting("b", 3)
+}
+
+func TestKeysInDemandOutlastManyOtherKeys(t *testing.T) {
+	var all suspectKeys
+	needing := func(key string) *newWork {
+		return &newWork{Demand: &Demand{TimeoutMs: 10_000}, locks: []lock.Need{{Key: key, Mode: lock.X}}}
+	}
+	all.take(needing("a/hot"), "b", 1)
+	all.await(all.inDemand(needing("a/hot"), 1), 2)
+	for i := range 3 * maxSuspectKeys {
+		all.take(needing(fmt.Sprint("a/", i)), "b", 1)
+	}
+	if hot := all.inDemand(needing("a/hot"), 1); len(hot) != 1 || len(all.byKey) > maxSuspectKeys {
+		t.Errorf("%d keys are remembered, and %d of them are the hot key", len(all.byKey), len(hot))
+	}
 }
 
 func TestSubmissionWithALongTimeoutTestsASuspectServiceWithoutRisk(t *testing.T) {
-	const patient = "a b awaits timeout=600000"
-	p := suspectB(t, 1).do("submit t3 %s; submit t4 %s; after 14750", patient, patient)
+	const patient = "a b awaits timeout=600000 X a/k"
+	p := busyB(t).do("submit t3 %s; submit t4 %s; after 14750", patient, patient)
 	p.lacks("BEGIN")
 	p.do("after 250").shows("BEGIN t3").wantWaiting("b", 1)
 	p.do("answer t3 1 lost; after 1000").wantWaiting("b", 1).lacks("ABORT")
@@ -87,7 +152,7 @@ func TestSubmissionWithALongTimeoutTestsASuspectServiceWithoutRisk(t *testing.T)
 
 func TestSuccessAtAnotherShardClearsASuspectService(t *testing.T) {
 	for ageUs, waiting := range map[uint64]int{0: 1, 5_000_000: 1, 1_000_000: 0} { // none, before the failures, and since
-		p := suspectB(t, 2).do("submit t3 %s", transfer)
+		p := suspectB(t, 2).do("submit t8 %s; submit t3 %s", hotTransfer, hotTransfer).wantWaiting("b", 1)
 		p.step(&Message{Kind: MessageReachable, From: 1, Service: "b", Token: ageUs})
 		p.do("after 250").wantWaiting("b", waiting)
 	}

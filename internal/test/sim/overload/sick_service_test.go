@@ -5,6 +5,7 @@ package overload
 import (
 	"fmt"
 	"math/rand/v2"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -61,20 +62,128 @@ func wantNoFailures(t *testing.T, l *load, from float64) {
 	}
 }
 
+// onlyPrepares limits a fault to prepares, so that rollbacks and messages succeed.
+func (f fault) onlyPrepares() fault {
+	return func(c *rm.Call) (time.Duration, bool) {
+		after, fails := f(c)
+		return after, fails && c.Phase == rm.Prepare
+	}
+}
+
+// withEachScope is like withSickService, but applies a fault to all calls and then only to prepares.
+func withEachScope(t *testing.T, newFault func(time.Duration) fault, test func(t *testing.T, w *world, payments *service)) {
+	for _, scope := range []string{"all calls", "prepares"} {
+		t.Run(scope, func(t *testing.T) {
+			withSickService(t, func(t *testing.T, w *world, failure time.Duration) {
+				f := newFault(failure)
+				if scope == "prepares" {
+					f = f.onlyPrepares()
+				}
+				test(t, w, w.register("payments", &service{fault: f}))
+			})
+		})
+	}
+}
+
+func servesHealthy(after time.Duration) fault { return servesOnly("healthy", after) }
+
+func hotOrder(n int) []wire.Operation { return []wire.Operation{op("stock", "hot"), op("payments", n)} }
+
+func hotRestock(int) []wire.Operation { return []wire.Operation{op("stock", "hot")} }
+
 func TestSickServiceLeavesTheKeysOfHealthyServicesFree(t *testing.T) {
-	withSickService(t, func(t *testing.T, w *world, failure time.Duration) {
-		w.register("payments", &service{fault: failsAll(failure)})
-		w.offer(submits(func(n int) []wire.Operation { return []wire.Operation{op("stock", "hot"), op("payments", n)} }), phase{240, 4})
-		restock := submits(func(int) []wire.Operation { return []wire.Operation{op("stock", "hot")} })
+	withEachScope(t, failsAll, func(t *testing.T, w *world, _ *service) {
+		w.offer(submits(hotOrder), phase{240, 4})
+		w.offer(submits(func(int) []wire.Operation { return []wire.Operation{action("payments", "send")} }), phase{240, 0.5})
+		restock := submits(hotRestock)
 		before := w.offer(restock, phase{60, 0}, phase{40, 2})
 		time.Sleep(120 * time.Second)
 		w.failOver(time.Second)
 		after := w.offer(restock, phase{60, 0}, phase{40, 2})
 		for _, l := range []*load{before, after} {
+			t.Logf("%d of %d commit", l.commits(), len(l.results))
 			wantNoFailures(t, l, 0)
 			if quick := l.commitsWithin(1); 2*quick < l.commits() {
 				t.Errorf("only %d of %d took less than a second", quick, l.commits())
 			}
+		}
+	})
+}
+
+// The orders are too rare to keep the key in demand at each shard.
+func TestRareOrdersAtASickServiceLeaveAWantedKeyMostlyFree(t *testing.T) {
+	withEachScope(t, failsAll, func(t *testing.T, w *world, _ *service) {
+		w.offer(submits(hotOrder), phase{500, 0.3})
+		restocks := w.offer(submitsWithin(4*time.Second, hotRestock), phase{100, 0}, phase{400, 0.5})
+		t.Logf("%d of %d commit", restocks.commits(), len(restocks.results))
+		if 2*restocks.commits() < len(restocks.results) {
+			t.Errorf("most restocks fail: %v", restocks)
+		}
+	})
+}
+
+func TestOrdersForAHotKeyResumeAfterASickService(t *testing.T) {
+	withEachScope(t, failsAll, func(t *testing.T, w *world, payments *service) {
+		orders := w.offer(submits(hotOrder), phase{100, 4})
+		time.Sleep(60 * time.Second)
+		payments.change(func() { payments.fault = nil })
+		t.Logf("the last order that fails is sent at second %.0f", orders.lastFailure())
+		wantNoFailures(t, orders, 70)
+	})
+}
+
+// The healthy customers' clients give up after 3 s. None of their orders needs a key while a failing order holds it.
+func TestImpatientCustomersLoseNothingToTheSuspicion(t *testing.T) {
+	run := func(t *testing.T, w *world, failed, healthy operations, failingRate, from, seconds float64) {
+		w.offer(submits(failed), phase{from + seconds, failingRate})
+		orders := w.offer(submits(healthy).givingUpAfter(3*time.Second), phase{from, 0}, phase{seconds, 0.3})
+		t.Logf("%d of %d commit", orders.commits(), len(orders.results))
+		wantNoFailures(t, orders, 0)
+	}
+	t.Run("20 products in rotation", func(t *testing.T) {
+		withEachScope(t, servesHealthy, func(t *testing.T, w *world, _ *service) {
+			var turn atomic.Int64
+			order := func(customer string, product int64, n int) []wire.Operation {
+				return []wire.Operation{op("stock", product%20), ordersOf(customer)(n)[1]}
+			}
+			failed := func(n int) []wire.Operation { return order("failed", turn.Add(1), n) }
+			run(t, w, failed, func(n int) []wire.Operation { return order("healthy", turn.Load()+10, n) }, 0.3, 190, 200)
+		})
+	})
+	t.Run("no exclusive keys", func(t *testing.T) {
+		commuting := func(customer string) operations {
+			return func(n int) []wire.Operation {
+				ops := ordersOf(customer)(n)
+				ops[0].Locks = []wire.DeclaredLock{{Key: "hot", Mode: wire.Commute}}
+				ops[1].Locks[0].Mode = wire.Commute
+				return ops
+			}
+		}
+		withEachScope(t, servesHealthy, func(t *testing.T, w *world, _ *service) {
+			run(t, w, commuting("failed"), commuting("healthy"), 1, 30, 30)
+		})
+	})
+	// If that many calls hung, they would take all of the service's call slots.
+	t.Run("ten orders a second fail at once", func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
+			w := newWorld(t, 4)
+			w.register("stock", &service{work: ms})
+			w.register("payments", &service{fault: servesHealthy(ms)})
+			run(t, w, ordersOf("failed"), ordersOf("healthy"), 10, 30, 100)
+		})
+	})
+}
+
+func TestSickServiceLeavesNoPreparedBranchesAtHealthyServices(t *testing.T) {
+	withEachScope(t, failsAll, func(t *testing.T, w *world, _ *service) {
+		ledger := w.register("ledger", &service{work: ms})
+		order := func(n int) []wire.Operation { return []wire.Operation{op("ledger", n), op("payments", n)} }
+		orders := w.offer(submits(order), phase{40, 2})
+		time.Sleep(20 * time.Second)
+		before := ledger.count(rm.Prepare)
+		orders.Wait()
+		if after := ledger.count(rm.Prepare); before == 0 || after != before {
+			t.Errorf("the healthy service got %d prepares in the first 20 s, and %d afterwards", before, after-before)
 		}
 	})
 }
