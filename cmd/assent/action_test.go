@@ -305,5 +305,5 @@ func TestCommandsReportActionAndOutboxLimits(t *testing.T) {
 	}
 	o.says("txn settle "+failing+" 1 done --reason r", exitOK, "broken/mail done")
 	o.submits(large, exitOK)
-	o.says("service delete broken --request-wait 1s", exitUnknown, "1 actions in its outbox")
+	o.says("service delete broken --request-wait 1s", exitUnknown, "1 action in its outbox")
 }

@@ -13,6 +13,8 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/dustin/go-humanize/english"
+
 	"github.com/assent-tx/assent/internal/node/server/rest"
 	"github.com/assent-tx/assent/internal/protocol/failure"
 	"github.com/assent-tx/assent/internal/protocol/wire"
@@ -244,13 +246,14 @@ func (c *serviceDeleteCmd) Run(ctx context.Context, std *streams) error {
 		return err
 	}
 	if s.State != wire.ServiceRemoved {
+		actions := english.Plural(int(s.Health.Outbox), "action", "") + " in its outbox"
 		if s.OpenTransactions == 0 && s.Health.Outbox > 0 {
-			return &exitError{exitUnknown, fmt.Errorf("%s is waiting for %d actions in its outbox: assent txn list --service %[1]s --state outbox\n"+
-				"  to drop or cancel them: assent txn settle --help", c.Name, s.Health.Outbox)}
+			return &exitError{exitUnknown, fmt.Errorf("%s is waiting for %s: assent txn list --service %[1]s --state outbox\n"+
+				"  to drop or cancel them: assent txn settle --help", c.Name, actions)}
 		}
 		left := fmt.Sprintf("%d open transactions", s.OpenTransactions)
 		if s.Health.Outbox > 0 {
-			left += fmt.Sprintf(" and %d actions in its outbox", s.Health.Outbox)
+			left += " and " + actions
 		}
 		return &exitError{exitUnknown, fmt.Errorf("%s is waiting for %s: assent txn list --service %s\n"+
 			"  if it is permanently lost, end them manually: assent txn settle --help", c.Name, left, c.Name)}
