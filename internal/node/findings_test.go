@@ -68,7 +68,7 @@ func TestFindingsFollowOutageAndRecovery(t *testing.T) {
 
 	a.post("/"+waiter+"/rollback", "")
 	a.post("/"+id+"/branches/1:settle", `{"outcome":"rolled_back","reason":"seen","force":true}`)
-	f = a.finds("[critical hazard bank 1]")
+	f = a.finds("[critical hazard bank 1 0]") // the second line has no count, and quotes the reason
 	a.post("/"+f.Remedies[0].Target+"/resolve", `{"note":"seen"}`)
 	a.finds("[]")
 }
