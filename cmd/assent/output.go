@@ -266,7 +266,7 @@ func abortText(a *rest.Abort) string {
 		text += " by " + a.Service
 	}
 	if a.Position != nil && *a.Position > 0 { // most services have only one operation
-		text += " at " + wire.DescribePosition(int(*a.Position), reason.Code(a.Reason), a.Service)
+		text += " at " + wire.DescribePosition(*a.Position, reason.Code(a.Reason), a.Service)
 	}
 	if a.Code != "" {
 		text += " (" + quoteIfNeeded(a.Code) + ")"

@@ -59,7 +59,8 @@ func (f form) operationsFile(cases []*sqlCase) object {
 	const nothing = "UPDATE account SET n = 0 WHERE id = 0"
 	file := object{}
 	if f != asStatements {
-		file[refusingOperation] = declared(object{"reserve": []object{{"sql": nothing, "expect": object{"rows": 1}}}, "cancel": []object{}}, nil)
+		refuses := []object{{"sql": nothing, "expect": object{"rows": 1}}}
+		file[refusingOperation] = declared(object{"reserve": refuses, "confirm": []object{}, "cancel": []object{}}, nil)
 		file[precedingOperation] = declared(object{"confirm": []object{{"sql": nothing}}, "rehearse": false}, nil)
 	}
 	switch f {

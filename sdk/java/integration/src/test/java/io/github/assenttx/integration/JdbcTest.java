@@ -226,7 +226,8 @@ class JdbcTest {
         exchange.getRequestBody().readAllBytes();
         exchange.getResponseHeaders().set("Assent-Cluster", "cluster");
         if (exchange.getRequestMethod().equals("POST") && submissions.getAndIncrement() == 0) {
-          exchange.getResponseHeaders().set("Content-Length", "12, 12");
+          exchange.sendResponseHeaders(401, 1000); // and the connection closes before that many bytes
+          return;
         }
         exchange.sendResponseHeaders(401, 0);
         exchange.getResponseBody().write("{\"details\":[{\"domain\":\"assent\",\"reason\":\"UNAUTHENTICATED\"}]}".getBytes(UTF_8));
