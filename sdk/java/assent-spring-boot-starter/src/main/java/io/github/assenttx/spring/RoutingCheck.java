@@ -28,7 +28,7 @@ final class RoutingCheck {
     keyAtBegin = currentKey();
   }
 
-  /** Checks the key at the application's first statement. Nobody may have the connection yet. */
+  /** Checks the key at the application's first statement. Call it before the application gets the connection. */
   void watch(BoundConnection connection) {
     if (router == null) {
       return;
