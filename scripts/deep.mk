@@ -15,7 +15,7 @@ MEMORY = 0
 DEEP = -tags integration,deep
 E2E  = $(GOTEST) $(DEEP) ./internal/test/e2e -timeout 0 -v
 
-DEEP_PARTS = test-matrix test-race test-long sim fuzz kill kill-postgres kill-sdks kill-joint history chaos failover neighbours versions test-servers test-deploy
+DEEP_PARTS = test-matrix mutants test-race test-long sim fuzz kill kill-postgres kill-sdks kill-joint history chaos failover neighbours versions test-servers test-deploy
 
 # The race detector would slow the simulations down many times, and does not see the child processes of e2e and the SDKs.
 # Some seeds of sim/single do run under it, to show that shards share no memory.
@@ -39,6 +39,9 @@ test-slow-races: check-deps
 	@rm -f $(TIMINGS)/$@.json
 	@$(RECORD) $(RACETEST) $(FILL) $(call select,slowrace)
 	@$(RECORD) env CGO_ENABLED=1 $(GO) -C examples/gorm test -vet=off -count=1 $(RACEFLAGS) $(JSON) -tags integration .
+
+mutants: ## plant each known bug, or MUTANTS='name name': some test must fail for each
+	scripts/mutants.sh $(MUTANTS)
 
 test-race: test-slow-races ## the race detector on all tests that test-integration runs without it
 	@rm -f $(TIMINGS)/$@.json
@@ -94,7 +97,7 @@ neighbours: ## MINUTES of faults that must not affect unrelated transactions
 
 versions: ## ROUNDS of upgrades from the previous release and back, under load; then a restart from each older one
 	$(E2E) -run '^TestVersions' -versions.rounds $(ROUNDS)
-	$(E2E) -run 'TestOlderVersions$$'
+	$(E2E) -run 'TestOlderVersions$$|TestHeaderPaysOnceAcrossADirectUpgrade'
 
 test-servers: ## other servers and versions, which it installs; or only PARTS
 	@scripts/install-test-deps.sh servers

@@ -5,7 +5,7 @@ on:
     branches: [main]
   pull_request:
   schedule:
-    - cron: "17 4 * * 1" # for the whole test matrix, and for new vulnerabilities in code that has not changed
+    - cron: "17 4 * * 1" # for the whole test matrix, the planted bugs, and for new vulnerabilities in code that has not changed
 
 permissions:
   contents: read
@@ -74,7 +74,7 @@ jobs:
       - uses: ./.github/actions/setup
         with:
           cache: test-matrix
-      - run: make test-matrix
+      - run: make --keep-going test-matrix mutants
 
   check:
     strategy:

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Usage: test.sh [--boot3 | --mysql], with the variables below set.
 # Lints, builds and tests the SDK. With --boot3, the tests run on Spring Boot 3.5 and the oldest supported libraries.
-# With ASSENT_TEST_MATRIX=whole, plain JDBC and Spring each get both conformance suites in full, and the
+# With ASSENT_TEST_MATRIX=whole, plain JDBC and Spring each get both conformance suites in full, the example runs on Boot 3.5, and the
 # differential tables cover Envers and Spring Data Redis, which needs redis-server. ASSENT_TEST_RABBITMQ_URL then names a broker.
 # With --mysql, only own branches are tested, and ASSENT_TEST_DSN is the mysql:// URL of an empty database.
 set -euo pipefail
@@ -106,9 +106,11 @@ if [ $# -eq 0 ]; then
   {
     check install_jars
     check example 4
-    check example 3
     check payloads 4 integration/target/classpath # which has the latest Jackson
-    check same_classes_on_boot3
+    if [ "${ASSENT_TEST_MATRIX:-}" = whole ]; then
+      check example 3
+      check same_classes_on_boot3
+    fi
     check ../check-api.sh java ./api.sh
   } &
 fi
