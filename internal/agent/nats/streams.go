@@ -79,10 +79,10 @@ func accepts(config *jetstream.StreamConfig, size int) error {
 		return publish.Refuse(publish.NoDestination, "stream %q stores only counters", config.Name)
 	case config.Storage == jetstream.MemoryStorage && config.Replicas <= 1:
 		return publish.Refuse(publish.NoDestination, "stream %q is only in one server's memory, so a restart would lose the message: "+
-			"recreate it with file storage", config.Name)
+			"let its consumers finish, and then recreate it with file storage", config.Name)
 	case config.PersistMode == jetstream.AsyncPersistMode:
 		return publish.Refuse(publish.NoDestination, "stream %q acknowledges a message before it writes it, so a crash would lose it: "+
-			"recreate it with the default persist_mode", config.Name)
+			"let its consumers finish, and then recreate it with the default persist_mode", config.Name)
 	case int64(size) > limit:
 		return publish.Refuse(publish.TooLarge, "the message has %d bytes with its headers; stream %q accepts at most %d",
 			size, config.Name, limit)
