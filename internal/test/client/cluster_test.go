@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -20,6 +21,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/cluster"
 	"github.com/assent-tx/assent/internal/node/replog"
 	"github.com/assent-tx/assent/internal/node/server/rest"
+	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
 	"github.com/assent-tx/assent/internal/test/support/testkit"
@@ -213,9 +215,13 @@ func TestClientsSurviveLeaderFailures(t *testing.T) {
 	if err := fourth.start(nil, members[1].peer); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := members[1].RemoveMember(t.Context(), "n1"); err != nil {
-		t.Fatal(err)
-	}
+	testkit.Eventually(t, func() error { // a leader may move meanwhile
+		_, err := members[1].RemoveMember(t.Context(), "n1")
+		if errors.Is(err, &reason.Error{Code: reason.UnknownMember}) {
+			return nil // an attempt with an unknown outcome has removed the node
+		}
+		return err
+	})
 	gone := members[0]
 	members = append(members[1:], fourth)
 	testkit.Await(t, "the first node is removed", ready(3))

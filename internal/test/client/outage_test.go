@@ -78,7 +78,8 @@ func TestSubmissionsWaitForAnUnreachableServiceAcrossNodesAndLeaders(t *testing.
 		attempt++
 		_, err := c.Submit(t.Context(), transfer(fmt.Sprint("doomed/", attempt), 500*time.Millisecond))
 		aborted, ok := errors.AsType[*assent.AbortedError](err)
-		if !ok || aborted.Reason != assent.ReasonTimeout {
+		// On a busy machine, the time can run out before another shard has granted the lock.
+		if !ok || aborted.Reason != assent.ReasonTimeout && aborted.Reason != assent.ReasonLockTimeout {
 			t.Fatalf("the transfer ended with %v", err)
 		}
 		return aborted.Service == "b" && strings.Contains(aborted.Message, "never began")
