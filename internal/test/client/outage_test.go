@@ -82,7 +82,7 @@ func TestSubmissionsWaitForAnUnreachableServiceAcrossNodesAndLeaders(t *testing.
 		if !ok || aborted.Reason != assent.ReasonTimeout && aborted.Reason != assent.ReasonLockTimeout {
 			t.Fatalf("the transfer ended with %v", err)
 		}
-		return aborted.Service == "b" && strings.Contains(aborted.Message, "never began")
+		return aborted.Reason == assent.ReasonTimeout && aborted.Service == "b" && strings.Contains(aborted.Message, "never began")
 	})
 
 	for _, m := range members { // a follower gives the leader's reason
