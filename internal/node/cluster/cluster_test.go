@@ -311,6 +311,21 @@ func repeated[A any](t *testing.T, request func(context.Context) (A, error)) (A,
 	}
 }
 
+// removeMember asks at to remove a node, and retries as a client would.
+func removeMember(t *testing.T, at *machine, name string) error {
+	t.Helper()
+	unknown := false
+	_, err := repeated(t, func(ctx context.Context) (wire.Cluster, error) {
+		v, err := at.RemoveMember(ctx, name)
+		if unknown && code(err) == reason.UnknownMember { // an earlier attempt removed it
+			return v, nil
+		}
+		unknown = unknown || code(err) == reason.OutcomeUnknown
+		return v, err
+	})
+	return err
+}
+
 func code(err error) reason.Code {
 	if refused, ok := errors.AsType[*reason.Error](err); ok {
 		return refused.Code
@@ -501,7 +516,7 @@ func TestGrowFromOneNode(t *testing.T) {
 	if err := fourth.start(0, nil, last.peer); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := last.RemoveMember(t.Context(), "n1"); err != nil {
+	if err := removeMember(t, last, "n1"); err != nil {
 		t.Fatal(err)
 	}
 	w.await("the first node is removed", func() bool {
@@ -663,7 +678,7 @@ func TestNodeReportsItsRemoval(t *testing.T) {
 	w := newWorld(t, 1)
 	w.found("n1", "n2", "n3")
 	gone, at := w.members[2], w.members[0]
-	if _, err := at.RemoveMember(t.Context(), "n3"); err != nil {
+	if err := removeMember(t, at, "n3"); err != nil {
 		t.Fatal(err)
 	}
 	reportsRemoval := func() bool { h := gone.Health(); return !h.Ready && strings.Contains(h.Message, "was removed") }
@@ -693,15 +708,7 @@ func TestConcurrentRemovalsLeaveOneMember(t *testing.T) {
 	var stays atomic.Pointer[machine]
 	for _, m := range w.members {
 		all.Go(func() {
-			unknown := false
-			_, err := repeated(t, func(ctx context.Context) (wire.Cluster, error) {
-				v, err := m.RemoveMember(ctx, m.name)
-				if unknown && code(err) == reason.UnknownMember { // an earlier attempt removed it
-					return v, nil
-				}
-				unknown = unknown || code(err) == reason.OutcomeUnknown
-				return v, err
-			})
+			err := removeMember(t, m, m.name)
 			if code(err) == reason.MemberInUse {
 				refused.Add(1)
 				stays.Store(m)
@@ -750,7 +757,7 @@ func TestFoundersWithLostDataOrWrongNamesAreRejected(t *testing.T) {
 		t.Error(err)
 	}
 	at := w.members[1]
-	if _, err := at.RemoveMember(t.Context(), "n1"); err != nil {
+	if err := removeMember(t, at, "n1"); err != nil {
 		t.Fatal(err)
 	}
 	w.await("the lost one is forgotten", func() bool {

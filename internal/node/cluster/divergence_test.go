@@ -108,7 +108,7 @@ func TestReplicaThatIsSetAsideVotesButNeverLeads(t *testing.T) {
 	}
 	w.await("the divergence is exported without a quorum", func() bool { return at.exported(findings.NodeDiverged) == 1 })
 	w.restart(third)
-	if _, err := repeated(t, func(ctx context.Context) (wire.Cluster, error) { return at.RemoveMember(ctx, faulty.name) }); err != nil {
+	if err := removeMember(t, at, faulty.name); err != nil {
 		t.Fatal(err)
 	}
 	w.await("the removal clears the gauge", func() bool { return at.exported(findings.NodeDiverged) == 0 })

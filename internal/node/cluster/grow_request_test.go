@@ -211,7 +211,7 @@ func TestGrowRequestLeavesADeadVoterReplaceable(t *testing.T) {
 	w.members[2].stop() // before it stores its seeds
 	w.restartGrown()
 
-	_, err := repeated(t, func(ctx context.Context) (wire.Cluster, error) { return at.RemoveMember(ctx, "n3") })
+	err := removeMember(t, at, "n3")
 	replacement := w.add("n4")
 	if err = errors.Join(err, replacement.start(0, nil, at.peer)); err != nil {
 		t.Fatal(err)

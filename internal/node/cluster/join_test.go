@@ -18,7 +18,6 @@ import (
 	"github.com/assent-tx/assent/internal/node/cluster"
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/protocol/reason"
-	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
 	"github.com/assent-tx/assent/internal/testbed/freeport"
 )
@@ -204,7 +203,7 @@ func TestRemoveFounderThatNeverAnnounced(t *testing.T) {
 	all.Wait()
 	w.members = w.members[:2]
 	at := w.members[0]
-	if _, err := repeated(t, func(ctx context.Context) (wire.Cluster, error) { return at.RemoveMember(ctx, "n3") }); err != nil {
+	if err := removeMember(t, at, "n3"); err != nil {
 		t.Fatal(err)
 	}
 	w.await("the founder is removed", func() bool {

@@ -3,7 +3,6 @@
 package cluster_test
 
 import (
-	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -13,7 +12,6 @@ import (
 
 	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/node/cluster"
-	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
 	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
@@ -80,7 +78,7 @@ func TestEmptySoleFounderDoesNotStartBesideItsFormerPeers(t *testing.T) {
 
 	// The second: remove the node, and join with the directory of the failed starts.
 	founder.dir = empty
-	testkit.Value(repeated(t, func(ctx context.Context) (wire.Cluster, error) { return survivor.RemoveMember(ctx, "n1") }))(t)
+	testkit.NoError(t, removeMember(t, survivor, "n1"))
 	testkit.NoError(t, founder.start(1, nil, survivor.peer))
 	w.awaitAllReady()
 

@@ -3,7 +3,6 @@
 package cluster_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -77,7 +76,7 @@ func TestRejoinAfterAllPeersWereReplaced(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.await(m.name+" is ready", func() bool { return m.Health().Ready })
-		if _, err := repeated(t, func(ctx context.Context) (wire.Cluster, error) { return m.RemoveMember(ctx, old.name) }); err != nil {
+		if err := removeMember(t, m, old.name); err != nil {
 			t.Fatal(err)
 		}
 		w.await(old.name+" is removed", func() bool {
