@@ -311,7 +311,7 @@ func repeated[A any](t *testing.T, request func(context.Context) (A, error)) (A,
 	}
 }
 
-// removeMember asks at to remove a node, and retries as a client would.
+// removeMember removes the named node through the given machine, and retries as a client would.
 func removeMember(t *testing.T, at *machine, name string) error {
 	t.Helper()
 	unknown := false
