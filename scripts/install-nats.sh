@@ -9,7 +9,7 @@ set -euo pipefail
 
 check=
 [ "${1:-}" != --check ] || { check=1 && shift; }
-version=${1:-v2.15.3}
+version=${1:-v2.15.4}
 target=${ASSENT_TEST_NATS:-$(cd "$(dirname "$0")/.." && pwd)/bin/nats-server}
 
 if [ -x "$target" ] && [ "$("$target" --version)" = "nats-server: $version" ]; then
