@@ -16,24 +16,6 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// The previous release rejects the value "list", and works without it.
-func TestRegistrationOmitsAnOrderRuleThatTheClusterRejects(t *testing.T) {
-	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if body, _ := io.ReadAll(r.Body); strings.Contains(string(body), "order_by") {
-			w.WriteHeader(http.StatusBadRequest)
-			_, _ = io.WriteString(w, `{"code":3,"message":"no","details":[{"@type":"type.googleapis.com/google.rpc.ErrorInfo",`+
-				`"reason":"INVALID_SERVICE","domain":"assent","metadata":{"field":"actions.publish.order_by"}}]}`)
-		}
-	}))
-	defer s.Close()
-	for rule, accepted := range map[string]bool{"list": true, "misspelled": false} {
-		r := participant.Registration{Actions: map[string]participant.ActionEndpoints{"publish": {Do: s.URL, OrderBy: rule}}}
-		if err := participant.Register(t.Context(), s.Client(), s.URL, "x", r); (err == nil) != accepted || r.Actions["publish"].OrderBy != rule {
-			t.Errorf("%s: got %v, and the registration is now %+v", rule, err, r.Actions)
-		}
-	}
-}
-
 // Only permanent errors end KeepRegistered. All others are retried, even with a 4xx status.
 func TestKeepRegisteredGivesUpOnlyOnPermanentErrors(t *testing.T) {
 	refusal := func(reason, more string) string {

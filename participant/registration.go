@@ -53,7 +53,7 @@ type Registration struct {
 	OwnWatermark bool `json:"own_watermark,omitempty"`
 
 	// JointCommits declares that the instance checks joint commits, and recovers their branches. Only Assent's SQL agents
-	// set it. It is omitted while the cluster has an older node, and a Registrar sends it once the cluster is upgraded.
+	// set it.
 	JointCommits bool `json:"joint_commits,omitempty"`
 
 	// Operations declares the service's operations by the "op" of their payloads, so that the coordinator

@@ -689,15 +689,6 @@ groups:
           summary: "{{ $labels.service }} has an operation that its database does not fully protect"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoperationexposed
 
-      - alert: AssentOperationUnsafe
-        expr: max by (job, cluster, service) (assent:finding{kind="operation_unsafe"})
-        for: 1m
-        keep_firing_for: 2m
-        labels: {severity: warning, finding: operation_unsafe}
-        annotations:
-          summary: "{{ $labels.service }} has an operation that can lose data"
-          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoperationunsafe
-
       - alert: AssentOperationsPending
         expr: max by (job, cluster, service) (assent:finding{kind="operations_pending", severity="warning"})
         for: 15m

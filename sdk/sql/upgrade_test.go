@@ -13,7 +13,7 @@ import (
 )
 
 // currentRevision is the first release whose functions are today's. It is empty until there is one.
-const currentRevision = ""
+const currentRevision = "725f5807"
 
 // earlierRevisions has the first release of each earlier revision.
 var earlierRevisions = []string{"d9ccf9b", "8260a213", "693effde", "292c6129", "776d22f6", "260a4211", "9383e7b8", "122d8cf3"}

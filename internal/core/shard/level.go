@@ -35,7 +35,10 @@ func (s *Shard) checkLevel(command []byte) *reason.Error {
 	if needs <= s.st.Level() {
 		return nil
 	}
-	return UpgradePending(needs, s.st.Level())
+	err := reason.New(reason.UpgradePending, "upgrade every node of the cluster, then try again",
+		"the request needs log level %d, but the log stays at level %d until every node is upgraded", needs, s.st.Level())
+	err.RetryAfterMs = 1000
+	return err
 }
 
 // assertTailLevel panics if a command that is about to be proposed has a field above the log's level. Once in the
@@ -44,12 +47,4 @@ func (s *Shard) assertTailLevel(command []byte) {
 	if level := s.st.Level(); level < txn.Level && txn.TailLevel(command) > level {
 		panic("shard: a command has a field above the log's level")
 	}
-}
-
-// UpgradePending returns the error for a request that needs a higher level than the log has.
-func UpgradePending(needs, has uint32) *reason.Error {
-	err := reason.New(reason.UpgradePending, "upgrade every node of the cluster, then try again",
-		"the request needs log level %d, but the log stays at level %d until every node is upgraded", needs, has)
-	err.RetryAfterMs = 1000
-	return err
 }

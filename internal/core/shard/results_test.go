@@ -83,50 +83,43 @@ func TestResultsWithinTheLimitSurviveAFailover(t *testing.T) {
 	}
 }
 
-// steadyAtLevel returns a leader whose log has the given level.
-func steadyAtLevel(t *testing.T, level uint32) *steady {
-	t.Helper()
-	d := &steady{t: t, s: New(DefaultConfig()), replies: map[Token]Reply{}, term: 1}
-	d.s.cfg.HashCheckIntervalUs = 0
-	d.step(&Lead{Term: d.term, Level: level})
-	if got := d.s.State().Level(); got != level {
-		t.Fatalf("the level is %d, want %d", got, level)
-	}
-	return d
-}
+// asIfBegunBelowTheLevel makes a transaction like one that an upgrade has carried over from a log below txn.LevelResults.
+func (d *steady) asIfBegunBelowTheLevel(id txnid.ID) { d.s.State().Get(id).KeepsResults = false }
 
-// The log of the previous level has no RESULTS, so it is the baseline. commitWith allows only one prepare for each branch.
+// A transaction from below the level gets no RESULTS, so it is the baseline.
 func TestResultsCostTheirSizeAndNoEntry(t *testing.T) {
-	cost := func(level uint32, resultBytes int) (logged int, entries uint64) {
-		d := steadyAtLevel(t, level)
+	cost := func(keepsResults bool, resultBytes int) (logged int, entries uint64) {
+		d := newSteady(t, 1)
+		d.s.cfg.HashCheckIntervalUs = 0
 		logged, entries = d.logged, d.index
-		d.submit(d.id(1, 0, 1), nil, "a", "b")
+		id := d.id(1, 0, 1)
+		d.submit(id, nil, "a", "b")
+		if !keepsResults {
+			d.asIfBegunBelowTheLevel(id)
+		}
 		calls := d.respondWith(yes(resultBytes), yes(0)) + d.respondWith(CallDone{Response: Acknowledged}, CallDone{Response: Acknowledged})
 		if d.pass(30); calls != "prepare prepare commit commit " || len(d.calls) > 0 || d.s.State().Live() > 0 {
-			t.Errorf("level %d with %d bytes: the calls are %s, and then %+v", level, resultBytes, calls, d.calls)
+			t.Errorf("with %d bytes: the calls are %s, and then %+v", resultBytes, calls, d.calls)
 		}
 		return d.logged - logged, d.index - entries
 	}
-	baseBytes, baseEntries := cost(txn.LevelResults-1, 0)
+	baseBytes, baseEntries := cost(false, 0)
 	const overhead = 1 + 16 + 2 + 1 + 2 // the kind, the id, the record's length, the count and the value's length
 	for resultBytes, extra := range map[int]int{0: 0, 2000: 2000 + overhead} {
-		if logged, entries := cost(txn.LevelResults, resultBytes); logged != baseBytes+extra || entries != baseEntries {
+		if logged, entries := cost(true, resultBytes); logged != baseBytes+extra || entries != baseEntries {
 			t.Errorf("%d bytes of results: %d bytes in %d entries, want %d in %d", resultBytes, logged, entries, baseBytes+extra, baseEntries)
 		}
 	}
 }
 
-// The level may rise between a leader's proposal and the COMMIT, so the level at the decision proves nothing.
 func TestResultsFromBelowTheirLevelAreFlagged(t *testing.T) {
-	d := steadyAtLevel(t, txn.LevelResults-1)
+	d := newSteady(t, 1)
 	id := d.id(1, 0, 1)
 	d.submit(id, nil, "a", "b")
-	d.step(&RaiseLevel{Level: txn.LevelResults})
+	d.asIfBegunBelowTheLevel(id)
 	d.respondWith(yes(5), yes(0))
 	d.answer("")
-	if d.pass(30); d.s.State().Level() != txn.LevelResults {
-		t.Fatal("the level has not risen")
-	}
+	d.pass(30)
 	d.wantResults(id, "at the first leader", "5 0")
 	d.failOver()
 	d.wantResults(id, "at the next leader", "omitted omitted")

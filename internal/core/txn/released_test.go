@@ -146,6 +146,19 @@ func level19State(t *testing.T) *State {
 	return s
 }
 
+// level20State has a transaction from below the level, one with results, an instance with joint commits, and a declared rate's
+// audit entry.
+func level20State(t *testing.T) *State {
+	results := ResultsOf([]BranchResults{{Values: [][]byte{[]byte(`"seat"`)}}})
+	s := withEntry(t, level19State(t), AppendLevel(nil, LevelResults), bankAt("a", withJointCommits),
+		openCommand(testID(20)), stepAt(testID(20), 1, false), AppendResults(nil, testID(20), results),
+		AppendAudit(nil, &Audit{Action: AuditDeclareRate, Subject: "bank"}))
+	if s.Get(testID(1)).KeepsResults || s.Get(testID(20)).Results != results || !s.Service("bank").JointCommits {
+		t.Fatalf("a record was ignored:\n%s", s)
+	}
+	return s
+}
+
 func TestLaterLevelsAreAppliedAsReleased(t *testing.T) {
 	for _, release := range []struct {
 		commit, file string // a golden file, and the git commit whose code wrote it
@@ -163,6 +176,7 @@ func TestLaterLevelsAreAppliedAsReleased(t *testing.T) {
 		{"1a63d8cc", "snapshot-v19-shard1.bin", level17State(t, 1)},
 		{"83f90bc3", "snapshot-v19-level18.bin", level18State(t)},
 		{"122d8cf3", "snapshot-v20.bin", level19State(t)},
+		{"725f5807", "snapshot-v21.bin", level20State(t)},
 	} {
 		t.Run(release.commit, func(t *testing.T) {
 			released, err := os.ReadFile("testdata/golden/" + release.file)

@@ -357,9 +357,6 @@ var cases = []struct {
 	{"an agent refuses SQL", "warning operation_disabled a", "Restart each agent with --allow-sql", func(w *world) {
 		w.vitals[0].Problems = []problem.Problem{{Kind: problem.DisabledOperations, Service: "a", Count: 1, Names: []string{wire.ClientSQL}}}
 	}},
-	{"an operation is unsafe", "warning operation_unsafe a", "Transactions that use debit may take effect only in part", func(w *world) {
-		w.vitals[0].Problems = []problem.Problem{{Kind: problem.UnsafeOperations, Service: "a", Count: 1, Names: []string{"debit"}, Error: "line 3"}}
-	}},
 	{"an operation is exposed", "notice operation_exposed a", "Transactions that use debit work", func(w *world) {
 		w.vitals[0].Problems = []problem.Problem{{Kind: problem.ExposedOperations, Service: "a", Count: 1, Names: []string{"debit"}, Error: "line 3"}}
 	}},

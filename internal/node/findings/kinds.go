@@ -40,7 +40,6 @@ const (
 	InstanceFailing    Kind = "instance_failing"
 	OperationsPending  Kind = "operations_pending"
 	OperationDisabled  Kind = "operation_disabled"
-	OperationUnsafe    Kind = "operation_unsafe"
 	OperationExposed   Kind = "operation_exposed"
 	RowDisturbed       Kind = "row_disturbed"
 	HoldOverdue        Kind = "hold_overdue"
@@ -285,10 +284,6 @@ var kinds = map[Kind]kindRow{
 		summary: "%s has disabled an operation",
 		symptom: "An agent has disabled an operation, usually after a migration, or has refused a client's SQL. Correct a " +
 			"hand-written statement soon, because it can keep the agent from restarting.",
-	},
-	OperationUnsafe: {
-		alert: "AssentOperationUnsafe", scope: aService, badge: "Operation unsafe", delays: delays{Warning: time.Minute},
-		summary: "%s has an operation that can lose data",
 	},
 	OperationExposed: {
 		alert: "AssentOperationExposed", scope: aService, badge: "Operation exposed", delays: delays{Notice: time.Minute},

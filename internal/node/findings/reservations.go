@@ -2,9 +2,7 @@ package findings
 
 import (
 	"context"
-	"fmt"
 
-	"github.com/assent-tx/assent/internal/protocol/problem"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -50,26 +48,4 @@ func settledReservationRemedies(service string) []Remedy {
 		{Case: "Its statements should run", Advice: "Correct the agent's operations file, then retry.", Command: "assent txn repair ID/BRANCH"},
 		{Case: "You correct its data by hand", Advice: "Discard it first.", Command: "assent txn discard ID/BRANCH --reason TEXT"},
 	}
-}
-
-// operationsUnsafe reports the mistakes in agents' operations files that can lose data.
-func (s *Snapshot) operationsUnsafe() (all []Finding) {
-	for _, u := range s.problems(problem.UnsafeOperations) {
-		service := u.Service
-		all = append(all, Finding{
-			Kind: OperationUnsafe, Severity: Warning, Subject: service, LastError: u.Error,
-			Cause:    fmt.Sprintf("%s has %s that can lose data", service, count(u.Count, "operation")),
-			Affected: []Affected{{Text: "Transactions that use " + joinNames(u.Names) + " may take effect only in part, without any error."}},
-			Outlook:  "The agent keeps running its operations as they are written.",
-			Remedies: []Remedy{
-				{
-					Case:   "It is a mistake",
-					Advice: "Correct the agent's operations file, which it reloads. Then check the data that the operation has written.",
-				},
-				{Case: "A phase has nothing to do", Advice: "Say so in the file, with confirm: [] or cancel: []."},
-				wakeRemedy(service, "You have corrected it", "Check the service again."),
-			},
-		})
-	}
-	return all
 }

@@ -1,6 +1,7 @@
 package history
 
 import (
+	"fmt"
 	"os"
 	"slices"
 	"strconv"
@@ -87,5 +88,23 @@ func TestReleasedArchiveKeepsRefusalPositions(t *testing.T) {
 	testkit.NoError(t, err)
 	if got == nil || *got.Transaction.Abort != want {
 		t.Errorf("record = %+v, want the abort %+v", got, want)
+	}
+}
+
+// Commit 725f5807 wrote the samples 1 to 3 with idempotency keys. Each has its number as its result, except the last.
+func TestReleasedArchiveKeepsResults(t *testing.T) {
+	f := open(t, nil)
+	f.restart(func() {
+		testkit.NoError(t, os.RemoveAll(f.config.Data))
+		testkit.NoError(t, os.CopyFS(f.config.Data, os.DirFS("testdata/725f5807")))
+	})
+	for n, want := range map[uint64]string{1: "[1] false", 2: "[2] false", 3: "[] true"} {
+		r, _, err := f.Get(t.Context(), 0, sample(0, n).ID)
+		if err != nil || r == nil {
+			t.Fatalf("sample %d: got %v, %v", n, r, err)
+		}
+		if b := r.WithResults().Branches[0]; fmt.Sprintf("%s %t", b.Results, b.Omitted) != want {
+			t.Errorf("sample %d has the results %s, omitted: %t; want %s", n, b.Results, b.Omitted, want)
+		}
 	}
 }

@@ -32,10 +32,8 @@ func (s *Sweeper) recordProblems(service Service, page *rm.Listing) {
 	}
 }
 
-// isUrgent reports whether a problem makes transactions abort or lose data, so that its service is swept more often.
-func isUrgent(p problem.Problem) bool {
-	return p.Kind == problem.DisabledOperations || p.Kind == problem.UnsafeOperations
-}
+// isUrgent reports whether a problem makes transactions abort, so that its service is swept more often.
+func isUrgent(p problem.Problem) bool { return p.Kind == problem.DisabledOperations }
 
 // cleanupError converts a service's clean-up failure for the sweep's report. It returns the zero value if the clean-up
 // works.

@@ -13,7 +13,6 @@ type Kind string
 // The kinds that a service names in its listing of prepared branches.
 const (
 	DisabledOperations Kind = "disabled_operations" // the service cannot run these operations
-	UnsafeOperations   Kind = "unsafe_operations"   // these operations run, but can lose data
 	ExposedOperations  Kind = "exposed_operations"  // their database does not fully protect these operations
 	Incidents          Kind = "incidents"           // another writer has changed the undecided rows of these transactions
 	OverdueHolds       Kind = "overdue_holds"       // these columns have holds that have not been returned in time
@@ -40,7 +39,6 @@ const (
 // things to a cause. The text comes from the service, and is not sanitized.
 type Listed struct {
 	DisabledOperations map[string]string `json:"disabled_operations,omitempty"`
-	UnsafeOperations   map[string]string `json:"unsafe_operations,omitempty"`
 	ExposedOperations  map[string]string `json:"exposed_operations,omitempty"`
 	Incidents          map[string]string `json:"incidents,omitempty"`
 	OverdueHolds       map[string]string `json:"overdue_holds,omitempty"`
@@ -56,7 +54,6 @@ type Listed struct {
 // Each calls visit for each kind, even if it has no causes.
 func (l *Listed) Each(visit func(kind Kind, causes map[string]string)) {
 	visit(DisabledOperations, l.DisabledOperations)
-	visit(UnsafeOperations, l.UnsafeOperations)
 	visit(ExposedOperations, l.ExposedOperations)
 	visit(Incidents, l.Incidents)
 	visit(OverdueHolds, l.OverdueHolds)

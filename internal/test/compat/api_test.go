@@ -18,11 +18,7 @@ import (
 )
 
 // apiDiffers maps each deliberate break to the words with which the changelog names it.
-var apiDiffers = map[string]string{
-	"assent.v1.Instance: field require_outcome is gone":          "`require_outcome`",
-	"assent.v1.PutServiceRequest: field require_outcome is gone": "`require_outcome`",
-	"assent.v1.Service: field require_outcome is gone":           "`require_outcome`",
-}
+var apiDiffers = map[string]string{}
 
 var recordAPI = flag.String("api.record", "", "write the API definition to this file (scripts/record-release.sh)")
 

@@ -17,7 +17,7 @@ import (
 )
 
 // Previous is the commit of the previous release. sdk/check-api.sh reads this line.
-const Previous = "122d8cf3"
+const Previous = "725f5807"
 
 // Unreleased returns the section "Unreleased" of a changelog.
 func Unreleased(changelog string) (string, error) {

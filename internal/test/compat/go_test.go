@@ -18,17 +18,7 @@ import (
 )
 
 // goDiffers maps each deliberate break to the words with which the changelog names it.
-var goDiffers = map[string]string{
-	"assentv1.(*Instance).GetRequireOutcome: removed":          "`require_outcome`",
-	"assentv1.(*PutServiceRequest).GetRequireOutcome: removed": "`require_outcome`",
-	"assentv1.(*Service).GetRequireOutcome: removed":           "`require_outcome`",
-	"assentv1.Instance.RequireOutcome: removed":                "`require_outcome`",
-	"assentv1.PutServiceRequest.RequireOutcome: removed":       "`require_outcome`",
-	"assentv1.RegistryServiceClient.ListJointBranches: added":  "`ListJointBranches`",
-	"assentv1.Service.RequireOutcome: removed":                 "`require_outcome`",
-	"participant.Registration.RequireOutcome: removed":         "`require_outcome`",
-	"rmtest.Cases: removed":                                    "`rmtest.Cases`",
-}
+var goDiffers = map[string]string{}
 
 // Programs that were compiled with the Go packages of the previous release compile with today's.
 func TestGoPackagesStayCompatible(t *testing.T) {

@@ -35,7 +35,7 @@ var releases = []*release{
 	newRelease("1d35c22", 2), newRelease("7057185", 7), newRelease("02e09d7", 9), newRelease("d9ccf9b", 10), newRelease("386d762", 11),
 	newRelease("8260a213", 12), newRelease("693effde", 13), newRelease("57de110f", 14), newRelease("9cb9fdc0", 14),
 	newRelease("292c6129", 15), newRelease("776d22f6", 16), newRelease("99484e8b", 17), newRelease("260a4211", 18),
-	newRelease("9383e7b8", 18), newRelease("122d8cf3", 19),
+	newRelease("9383e7b8", 18), newRelease("122d8cf3", 19), newRelease("725f5807", 20),
 }
 
 func (r *release) hasActions() bool { return r.level >= txn.LevelActions }
