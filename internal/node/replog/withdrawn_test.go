@@ -3,7 +3,6 @@ package replog
 import (
 	"errors"
 	"fmt"
-	"os"
 	"testing"
 )
 
@@ -12,7 +11,7 @@ func TestTransferReturnsAfterTheDirectoryIsGone(t *testing.T) {
 	dir := t.TempDir()
 	l := open(t, config(dir, newRecorder()))
 	lead(t, l.Group(0))
-	if err := os.RemoveAll(dir); err != nil {
+	if err := deleteInUse(dir); err != nil {
 		t.Fatal(err)
 	}
 	<-l.failed
