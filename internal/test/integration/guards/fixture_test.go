@@ -196,14 +196,16 @@ func (f *fixture) response(send call) string {
 	f.t.Helper()
 	ctx, cancel := context.WithTimeout(f.t.Context(), patience)
 	defer cancel()
+	var earlier error
 	for tick := time.Tick(5 * time.Millisecond); ; <-tick {
 		response, err := send(ctx)
 		if err == nil {
 			return response
 		}
 		if ctx.Err() != nil {
-			f.t.Fatalf("no response: %v", err)
+			f.t.Fatalf("no response: %v; before that: %v", err, earlier)
 		}
+		earlier = err
 	}
 }
 
