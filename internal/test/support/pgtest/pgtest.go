@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 
@@ -58,7 +59,7 @@ func create(settings []string) (*Cluster, error) {
 	if err != nil {
 		return c, err
 	}
-	if err := c.server.Initialize(context.Background()); err != nil {
+	if err := c.unpackNewData(); err != nil {
 		return c, err
 	}
 	conf := append([]string{
@@ -71,6 +72,34 @@ func create(settings []string) (*Cluster, error) {
 		conf = append(conf, "recovery_init_sync_method = syncfs") // faster than syncing each file after a crash
 	}
 	return c, c.configure(conf)
+}
+
+// newData is the archive of a data directory that initdb has just created. Unpacking it takes a fraction of initdb's CPU time.
+// All clusters of a test process thus have the same system identifier.
+var newData = sync.OnceValues(func() ([]byte, error) {
+	c, err := allocate()
+	if err != nil {
+		return nil, err
+	}
+	defer c.server.Close()
+	if err := c.server.Initialize(context.Background()); err != nil {
+		return nil, err
+	}
+	return c.server.Cmd(context.Background(), "tar", "-cf", "-", "data").Output()
+})
+
+func (c *Cluster) unpackNewData() error {
+	archive, err := newData()
+	if err != nil {
+		return err
+	}
+	tar := c.server.Cmd(context.Background(), "tar", "-xf", "-") // as the server's user, who must own the files
+	tar.Stdin = bytes.NewReader(archive)
+	if out, err := tar.CombinedOutput(); err != nil {
+		return fmt.Errorf("unpack the data directory: %w: %s", err, out)
+	}
+	c.server.Init = nil
+	return nil
 }
 
 // allocate configures a new server, without creating its data directory.
