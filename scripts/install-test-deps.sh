@@ -53,7 +53,11 @@ command -v shellcheck >/dev/null || missing+=(shellcheck)
 { command -v prometheus-alertmanager alertmanager && command -v amtool; } >/dev/null || missing+=(prometheus-alertmanager)
 if [ "$scope" != go ]; then
 	# The console is tested in a browser, which needs a font.
-	command -v chromium chromium-browser google-chrome >/dev/null || missing+=(chromium)
+	if grep -qsx ID=debian /etc/os-release; then
+		command -v chromium-headless-shell >/dev/null || missing+=(chromium-headless-shell)
+	else
+		command -v chromium chromium-browser google-chrome >/dev/null || missing+=(chromium)
+	fi
 	[ "$(uname)" = Darwin ] || [ -n "$(find /usr/share/fonts -name DejaVuSans.ttf 2>/dev/null)" ] || missing+=(fonts-dejavu-core)
 fi
 if [ "$scope" = deep ] || [ "$scope" = deploy ]; then

@@ -40,7 +40,10 @@ func (m withBrowser) Run() int {
 
 var closeBrowser = func() {}
 
-// browser starts the Chromium that all tests share, from $CHROMIUM or the PATH.
+// headlessShell is Debian's Chromium without a user interface. With it, the tests take less than half the CPU time.
+const headlessShell = "/usr/lib/chromium/chromium-headless-shell"
+
+// browser starts the Chromium that all tests share: $CHROMIUM, or else headlessShell, or else the one on the PATH.
 var browser = sync.OnceValues(func() (context.Context, error) {
 	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.DisableGPU,
 		chromedp.Flag("disable-quic", true),
@@ -52,6 +55,8 @@ var browser = sync.OnceValues(func() (context.Context, error) {
 	)
 	if path := os.Getenv("CHROMIUM"); path != "" {
 		options = append(options, chromedp.ExecPath(path))
+	} else if _, err := os.Stat(headlessShell); err == nil {
+		options = append(options, chromedp.ExecPath(headlessShell))
 	}
 	ctx, release := chromedp.NewExecAllocator(context.Background(), options...)
 	ctx, stop := chromedp.NewContext(ctx)
