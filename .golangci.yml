@@ -2,9 +2,6 @@
 # map order) are in internal/test/arch.
 version: "2"
 
-run:
-  timeout: 30m
-
 linters:
   default: none
   enable:

@@ -19,13 +19,13 @@ DEEP_PARTS = test-matrix mutants test-race test-long sim fuzz kill kill-postgres
 
 # The race detector would slow the simulations down many times, and does not see the child processes of e2e and the SDKs.
 # Some seeds of sim/single do run under it, to show that shards share no memory.
-UNRACED = -race -slowrace -$(SIM) -./internal/test/e2e -$(SDKS)
+UNRACED = -race -slowrace -$(SIM) -$(E2ETESTS) -$(SDKS)
 
 ##@ The deep tier
 
 test-deep: $(if $(PARTS),,check-deps) ## all of the following, for hours; or only PARTS='sim fuzz'
 	$(MAKE) --keep-going -j1 $(or $(PARTS),$(DEEP_PARTS)) PARTS= FIRST_SEED=$(or $(FIRST_SEED),$$(date +%s)000)
-	$(if $(PARTS),,@$(TIERS) check deep $(TIMINGS)/test-long.json $(TIMINGS)/mysql-8.4.json $(TIMINGS)/test-deploy.json)
+	$(if $(PARTS),,@$(TIERS) check deep $(patsubst %,$(TIMINGS)/%.json,test-combinations test-long mysql-8.4 test-deploy))
 
 test-matrix: export ASSENT_TEST_MATRIX = whole
 test-matrix: ## the combinations of tests, servers, frameworks and modes that test-integration leaves out
@@ -51,7 +51,7 @@ test-long: ## every test with the tag "deep" once, and a build for macOS
 	@scripts/install-test-deps.sh deep
 	GOOS=darwin $(GO) vet ./...
 	@rm -f $(TIMINGS)/$@.json
-	@$(TIERS) run $(TIMINGS)/$@.json $(GOTEST) $(JSON) $(DEEP) -timeout 3h -p 1 $$($(TIERS) select deep)
+	@$(TIERS) run $(TIMINGS)/$@.json $(GOTEST) $(JSON) $(DEEP) -timeout 3h -p 1 $$($(TIERS) select deep -matrix)
 
 # The simulators run one after the other, because each uses all CPUs. A failure does not stop the later ones.
 sim: ## SEEDS runs of each simulator, CLUSTERS of clusters and STEADY of steady load, from FIRST_SEED on

@@ -21,7 +21,16 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        targets: [test, lint-go lint-shell lint-console lint-site docs, test-sdks, test-real-time, test-simulated]
+        targets:
+          - test
+          - lint-go lint-shell lint-console lint-site docs
+          - test-cluster
+          - test-e2e
+          - test-sdks
+          - test-goroutines
+          - test-others
+          - test-modules
+          - test-simulated
     runs-on: ubuntu-24.04
     # The runner's own image has MySQL, which conflicts with MariaDB, and its Chromium is a snap.
     container: &container

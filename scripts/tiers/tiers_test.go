@@ -40,13 +40,14 @@ func TestInventoryAssignsTiersByBuildTag(t *testing.T) {
 		}
 	}
 	write("a_test.go", "", "//tiers:race\nfunc TestMain() {}\nfunc Testify() {}\n//tiers:slowrace\nfunc FuzzA() {}\nfunc ExampleA() {\n// Output: a\n}\nfunc ExampleB() {}")
-	write("b_test.go", "//go:build integration", "//tiers:matrix\nfunc TestB() {}")
+	write("b_test.go", "//go:build integration", "//tiers:matrix\nfunc TestB() {}\n//tiers:deep\nfunc TestMoved() {}")
 	write("c_test.go", "//go:build deep && linux", "func TestC() {}")
 	write("d_darwin_test.go", "", "func TestD() {}")
 	want := []test{
 		{module, "FuzzA", "default", slowRaceDirective, false},
 		{module, "ExampleA", "default", raceDirective, false},
 		{module, "TestB", "integration", raceDirective, true},
+		{module, "TestMoved", "deep", raceDirective, true},
 		{module, "TestC", "deep", raceDirective, false},
 	}
 	if got, err := inventory(root, "linux"); err != nil || !slices.Equal(got, want) {
@@ -56,6 +57,11 @@ func TestInventoryAssignsTiersByBuildTag(t *testing.T) {
 	write("e_test.go", "", "//tiers:racy\nfunc TestE() {}")
 	if _, err := inventory(root, "linux"); err == nil || !strings.Contains(err.Error(), "TestE: unknown directive") {
 		t.Errorf("with an unknown directive: error = %v", err)
+	}
+
+	write("e_test.go", "", "//tiers:deep\nfunc TestE() {}")
+	if _, err := inventory(root, "linux"); err == nil || !strings.Contains(err.Error(), "TestE has //tiers:deep") {
+		t.Errorf("with a test that `make test` would run anyway: error = %v", err)
 	}
 
 	write("e_test.go", "//go:build nightly", "func TestE() {}")

@@ -116,7 +116,7 @@ func releaseSource(commit, dir string) (overlay string, err error) {
 			return err
 		case d.IsDir() && path != root && (strings.HasPrefix(d.Name(), ".") || d.Name() == "testdata"):
 			return filepath.SkipDir
-		case d.IsDir() && (d.Name() == "node_modules" || d.Name() == "target"): // the SDKs' builds may be changing these
+		case d.IsDir() && (d.Name() == "node_modules" || d.Name() == "target" || path == filepath.Join(root, "bin")): // builds may be changing these
 			return filepath.SkipDir
 		case strings.HasSuffix(path, ".go"):
 			replace[path] = "" // as if it were not there
