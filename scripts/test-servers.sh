@@ -30,7 +30,8 @@ run_part() {
 	case $part in
 	postgresql-18)
 		local -x ASSENT_TEST_POSTGRESQL=$servers/$part/bin
-		run ./internal/test/support/pgtest ./internal/agent/postgres ./internal/test/transitions
+		run -tags deep ./internal/test/support/pgtest
+		run ./internal/agent/postgres ./internal/test/transitions
 		run ./participant ./internal/test/integration/reservations ./internal/test/integration/local ./internal/test/integration/own ./internal/test/integration/guards ./internal/test/integration/plaintx -skip MySQL
 		run ./internal/test/integration/joint
 		run ./internal/test/integration/plainsql -run PostgreSQL
@@ -39,7 +40,8 @@ run_part() {
 		;;
 	mysql-8.4 | mysql-9)
 		local -x ASSENT_TEST_MYSQL=$servers/$part
-		run ./internal/test/support/mysqltest ./internal/agent/mysql ./internal/test/transitions
+		run -tags deep ./internal/test/support/mysqltest
+		run ./internal/agent/mysql ./internal/test/transitions
 		run ./participant ./internal/test/integration/reservations ./internal/test/integration/local ./internal/test/integration/plaintx -run MySQL
 		run ./internal/test/integration/joint -run 'MySQL|CleanUpOfMarks'
 		run ./internal/declare -run WithServer
@@ -49,7 +51,8 @@ run_part() {
 		;;
 	valkey)
 		local -x ASSENT_TEST_REDIS=$servers/valkey/bin/valkey-server
-		run ./internal/test/support/redistest ./internal/agent/redis
+		run -tags deep ./internal/test/support/redistest
+		run ./internal/agent/redis
 		run ./internal/test/e2e -run 'TestShopDatabases$'
 		;;
 	rabbitmq-4)

@@ -119,8 +119,6 @@ check conform client JdbcProgram
 if [ "${ASSENT_TEST_MATRIX:-}" = whole ]; then
   check conform participant JdbcProgram
   check conform client SpringProgram
-else
-  check conform_own SpringProgram
 fi
 wait
 if [ "${ASSENT_TEST_MATRIX:-}" = whole ]; then # last, because it changes the class path

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Runs every check of the Python SDK. With ASSENT_TEST_MATRIX=whole, each adapter gets both conformance suites,
-# more tests are repeated with the oldest supported libraries, and add-ons are tested, which needs redis-server.
+# tests are repeated with the oldest supported libraries, and add-ons are tested, which needs redis-server.
 set -eu
 : "${ASSENT_BIN:?the assent binary}" "${ASSENT_TEST_DSN:?the URL of a disposable PostgreSQL server}"
 : "${ASSENT_TEST_UNPREPARED_DSN:?the URL of a disposable server with max_prepared_transactions = 0}"
@@ -11,13 +11,9 @@ cd "$(dirname "$0")"
 ruff check .
 ruff format --check .
 
-runs='participant:django participant:sqlalchemy-async client:sqlalchemy client:sqlalchemy-async'
-with_oldest='django_counters django_signals local_commit other_databases private_members sqlalchemy'
+runs='participant:django client:sqlalchemy-async'
 if [ "${ASSENT_TEST_MATRIX:-}" = whole ]; then
-	runs="participant:sqlalchemy $runs client:django"
-	with_oldest='branch_savepoints client differential_sqlalchemy failures local_commit local_work lock_waits private_members'
-	with_oldest="$with_oldest other_databases recorder reserve_first savepoints scenarios sqlalchemy stop"
-	with_oldest="$with_oldest differential_django django_blocks django_counters django_signals"
+	runs="$runs participant:sqlalchemy participant:sqlalchemy-async client:sqlalchemy client:django"
 fi
 
 conformance() {
@@ -38,11 +34,14 @@ status=0
 mypy || status=1
 ../check-api.sh python python tests/api.py || status=1
 pytest -q || status=1
-# The SDK recognizes a library by the directory site-packages in its path.
-uv pip install --quiet --python .venv --no-deps --target .venv/oldest/site-packages --requirement requirements-oldest.txt || status=1
-# shellcheck disable=SC2046,SC2086 # lists of words
-PYTHONPATH=$PWD/.venv/oldest/site-packages pytest -q $(printf 'tests/test_%s.py ' $with_oldest) || status=1
 if [ "${ASSENT_TEST_MATRIX:-}" = whole ]; then
+	with_oldest='branch_savepoints client differential_sqlalchemy failures local_commit local_work lock_waits private_members'
+	with_oldest="$with_oldest other_databases recorder reserve_first savepoints scenarios sqlalchemy stop"
+	with_oldest="$with_oldest differential_django django_blocks django_counters django_signals"
+	# The SDK recognizes a library by the directory site-packages in its path.
+	uv pip install --quiet --python .venv --no-deps --target .venv/oldest/site-packages --requirement requirements-oldest.txt || status=1
+	# shellcheck disable=SC2046,SC2086 # lists of words
+	PYTHONPATH=$PWD/.venv/oldest/site-packages pytest -q $(printf 'tests/test_%s.py ' $with_oldest) || status=1
 	uv pip install --quiet --python .venv --no-deps --target .venv/addons --requirement requirements-addons.txt || status=1
 	PYTHONPATH=$PWD/.venv/addons pytest -q tests/addons || status=1
 fi

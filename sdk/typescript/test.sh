@@ -1,5 +1,5 @@
 #!/bin/sh
-# Lints and tests the SDK, and runs a conformance suite with each adapter. With ASSENT_TEST_MATRIX=whole, each gets both suites.
+# Lints and tests the SDK, and runs each conformance suite once. With ASSENT_TEST_MATRIX=whole, each adapter gets both suites.
 set -eu
 : "${ASSENT_BIN:?the assent binary}" "${ASSENT_TEST_DSN:?the URL of a disposable PostgreSQL server}"
 : "${ASSENT_TEST_UNPREPARED_DSN:?the URL of a disposable server with max_prepared_transactions = 0}"
@@ -20,9 +20,9 @@ conformance() {
 own='^(own|named|join|pool):' # the client's other cases never reach the adapter
 conformance participant pg
 conformance client pg
-conformance participant prisma
-conformance client drizzle "$own"
 if [ "${ASSENT_TEST_MATRIX:-}" = whole ]; then
+	conformance participant prisma
 	conformance participant drizzle
+	conformance client drizzle "$own"
 	conformance client prisma "$own"
 fi

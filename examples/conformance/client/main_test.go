@@ -38,21 +38,28 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// The Go client passes every case, and fails each of them once the right fault is planted in it.
-func TestGoClientConformsAndPlantedFaultsFail(t *testing.T) {
+func TestGoClientConforms(t *testing.T) {
 	dsn := pgtest.Start(t, "max_prepared_transactions = 100").DSN("postgres")
+	for _, r := range runSuite(t, clientsuite.Command([]string{os.Args[0], asProgram}), dsn, "") {
+		if r.Failure != "" || r.Skip != "" {
+			t.Errorf("%s: %s%s", r.Name, r.Skip, r.Detail())
+		}
+	}
+}
+
+func TestEveryCaseHasAFault(t *testing.T) {
 	for _, c := range clientsuite.Cases() {
 		if !slices.ContainsFunc(faults, func(f fault) bool { return regexp.MustCompile(f.fails).MatchString(c.Name) }) {
 			t.Errorf("no fault fails %q", c.Name)
 		}
 	}
-	t.Run("no fault", func(t *testing.T) {
-		for _, r := range runSuite(t, clientsuite.Command([]string{os.Args[0], asProgram}), dsn, "") {
-			if r.Failure != "" || r.Skip != "" {
-				t.Errorf("%s: %s%s", r.Name, r.Skip, r.Detail())
-			}
-		}
-	})
+}
+
+// The Go client fails each case once the right fault is planted in it.
+//
+//tiers:deep
+func TestPlantedFaultsFail(t *testing.T) {
+	dsn := pgtest.Start(t, "max_prepared_transactions = 100").DSN("postgres")
 	var running sync.WaitGroup // unlike t.Parallel, this is not limited by the number of CPUs: the runs mostly wait
 	defer running.Wait()
 	// Each run has its own coordinator. If all ran at once on a busy machine, some transactions would time out before

@@ -214,6 +214,7 @@ func (o *orders) awaitWhole(ctx context.Context, at *serveproc.Process) {
 	})
 }
 
+//tiers:deep
 func TestEveryOutcomeIsArchivedOrInAGap(t *testing.T) {
 	t.Parallel()
 	flags := []string{"--retention", "1s", "--snapshot-bytes", "1MiB", "--history-bytes", "1MiB"}

@@ -124,6 +124,8 @@ func TestDemoFull(t *testing.T) {
 }
 
 // TestDemoFullCleansUpAfterInterrupt presses Ctrl-C during the start, and while a server is down.
+//
+//tiers:deep
 func TestDemoFullCleansUpAfterInterrupt(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {

@@ -26,6 +26,8 @@ func TestDemoPassesItsAudit(t *testing.T) {
 
 // The only transfer finishes long before the first kill, so the demo must fail as
 // inconclusive.
+//
+//tiers:deep
 func TestInconclusiveDemoFails(t *testing.T) {
 	out, err := exec.CommandContext(t.Context(), build(t), "demo", "--transfers", "1", "--kills", "1", "--every", "1m").CombinedOutput()
 	if err == nil || !strings.Contains(string(out), "was inconclusive") {

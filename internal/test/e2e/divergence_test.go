@@ -130,6 +130,7 @@ func (d divergence) awaitVerdicts(shardOf map[*serveproc.Process]int) {
 	}
 }
 
+//tiers:deep
 func TestSnapshotBugInFollowersOfTwoShards(t *testing.T) {
 	d := newDivergence(t, 3, quickHashChecks)
 	d.restart(d.Nodes[1], quickHashChecks, misreads(0))
@@ -150,6 +151,8 @@ func TestSnapshotBugInTheLeader(t *testing.T) {
 }
 
 // This test follows the runbook.
+//
+//tiers:deep
 func TestSnapshotBugInEveryNode(t *testing.T) {
 	for name, nodes := range map[string]int{"standalone": 1, "cluster": 3} {
 		t.Run(name, func(t *testing.T) {

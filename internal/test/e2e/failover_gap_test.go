@@ -24,6 +24,8 @@ var failoverKills = flag.Int("failover.kills", 2, "how many leaders TestFailover
 
 // TestFailoverGap measures how long commits stop when a leader is killed. The gap is that of the worst shard,
 // as Go clients see it. The test asserts only that every transaction commits at both of its participants.
+//
+//tiers:deep
 func TestFailoverGap(t *testing.T) {
 	for _, shards := range []int{1, 6} {
 		t.Run(fmt.Sprint("shards=", shards), func(t *testing.T) { measureFailover(t, shards) })

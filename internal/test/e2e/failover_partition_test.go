@@ -14,6 +14,8 @@ import (
 // Two leaders are partitioned from each other, but both reach the third node. Each keeps its
 // quorum, so there is no election. Cross-shard messages and forwarded requests are relayed
 // through the third node, and nothing aborts.
+//
+//tiers:deep
 func TestPartitionedLeadersRelayThroughTheThirdNode(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 	defer cancel()

@@ -21,6 +21,8 @@ import (
 
 // Idle clients open more connections, on every port, than the process has file descriptors.
 // The log must keep working, and active clients must still be served.
+//
+//tiers:deep
 func TestIdleClientsCannotExhaustFileDescriptors(t *testing.T) {
 	t.Parallel()
 	binary, dir := build(t), t.TempDir()

@@ -40,6 +40,8 @@ type rotation struct {
 // TestSecretRotationUnderLoadFailsNoRequest replaces every secret of a cluster under load, without a restart: tokens, all
 // certificates, both CAs, the signing key and an issuer's key. No request or call to a service may fail, and no finding may appear.
 // Afterwards each old secret is rejected where its successor is accepted.
+//
+//tiers:deep
 func TestSecretRotationUnderLoadFailsNoRequest(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 	defer cancel()

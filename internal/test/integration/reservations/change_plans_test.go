@@ -15,6 +15,8 @@ import (
 )
 
 // The plans of a group's session must also use the keys of holds, facts and incidents, although those tables were empty.
+//
+//tiers:deep
 func TestChangesReadNoWholeTableOnPostgres(t *testing.T) {
 	const rows = 5000
 	const file = heldShop + `

@@ -11,6 +11,8 @@ import (
 )
 
 // A group's session keeps its plans, including those that it made while the table was empty.
+//
+//tiers:deep
 func TestGroupsReadNoWholeTableOnPostgres(t *testing.T) {
 	const rows = 5000
 	server := pgtest.Start(t, "autovacuum = off")

@@ -82,6 +82,7 @@ func TestReservationSuiteOnPostgres(t *testing.T) {
 	postgresServer(t, false, "max_prepared_transactions = 0").run(t, postgresCases)
 }
 
+//tiers:deep
 func TestReservationSuiteBehindPgBouncer(t *testing.T) {
 	s := postgresServer(t, true)
 	s.run(t, postgresCases)
