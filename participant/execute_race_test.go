@@ -26,7 +26,7 @@ func race(t *testing.T, p *participant.Participant, db *sql.DB, count string, br
 			// again retries a call until its result is definite. The attempts get ever more time, because on a busy machine
 			// a call can wait seconds for its turn at the database.
 			again := func(call func(ctx context.Context) error) {
-				for end, limit := time.Now().Add(2*time.Minute), 20; ; limit += limit / 4 {
+				for end, limit := time.Now().Add(2*time.Minute), 20; ; limit = min(limit+limit/4, 30_000) {
 					ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), time.Duration(1+rand.IntN(limit))*time.Millisecond)
 					err := call(ctx)
 					cancel()
