@@ -281,10 +281,14 @@ func AppendActed(dst []byte, c *Acted) []byte {
 	if len(c.Masked) > 0 {
 		k = kindActedMasked
 	}
+	start := len(dst)
 	dst = append(append(dst, byte(k)), c.ID[:]...)
 	dst = bin(flag(uv(dst, uint64(c.Branch)), c.Refused), c.Result)
 	if k == kindActedMasked {
 		dst = bin(dst, c.Masked)
+	}
+	if c.Checked {
+		dst = appendTail(dst, start, tail{{tagActedChecked, nil}})
 	}
 	return dst
 }
@@ -294,6 +298,7 @@ func (r *reader) acted(k kind) *Acted {
 	if k == kindActedMasked {
 		c.Masked = r.result()
 	}
+	r.field(tagActedChecked, func() { c.Checked = true })
 	return c
 }
 
@@ -318,6 +323,9 @@ func appendActed(dst []byte, b *Branch, level uint32, shared *sharedPayloads) []
 	if level >= LevelDoubt {
 		dst = shared.bin(dst, b.Action.Masked)
 	}
+	if level >= LevelCheckedFields {
+		dst = flag(dst, b.Action.Checked)
+	}
 	return dst
 }
 
@@ -337,4 +345,5 @@ func (r *reader) actedBranch(version byte, i int, b *Branch) {
 	if version >= snapshotVersion10 {
 		b.Action.Masked = r.result()
 	}
+	b.Action.Checked = version >= snapshotVersion22 && r.bool()
 }
