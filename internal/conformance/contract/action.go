@@ -68,6 +68,16 @@ func (in invocation) send(phase string) response {
 	if in.target.GRPC != nil {
 		return in.sendGRPC(phase)
 	}
+	e, l := in.env, in.request(phase)
+	a := e.exchange(e.suite.target.StepTimeout, http.MethodPost, l.url, l.header, l.body)
+	if a.Reason == "" {
+		a.Result = remote.ReadAction(actionPhases[phase], a.status, a.contentType, []byte(a.body))
+	}
+	return a
+}
+
+// request builds and signs an HTTP call.
+func (in invocation) request(phase string) request {
 	e := in.env
 	body := []byte(in.payloads[0])
 	if phase == "undo" {
@@ -86,11 +96,7 @@ func (in invocation) send(phase string) response {
 	if in.tamper != nil {
 		in.tamper(h)
 	}
-	a := e.exchange(e.suite.target.StepTimeout, http.MethodPost, e.url("actions/"+in.target.Name+"/"+phase), h, body)
-	if a.Reason == "" {
-		a.Result = remote.ReadAction(actionPhases[phase], a.status, a.contentType, []byte(a.body))
-	}
-	return a
+	return request{url: e.url("actions/" + in.target.Name + "/" + phase), header: h, body: body}
 }
 
 // describe sets the headers that the contract specifies.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/assent-tx/assent/internal/conformance"
@@ -28,7 +29,7 @@ func (s *Suite) ApplicationCases() []conformance.Case {
 			Run: func(t *conformance.T) { c.run(&actionEnv{&env{T: t, suite: s}, &s.target.External}) },
 		})
 	}
-	return append(list, s.codeCases()...)
+	return slices.Concat(list, s.codeCases(), s.contractCases())
 }
 
 var externalCases = []actionCase{

@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -26,6 +27,7 @@ type env struct {
 	suite  *Suite
 	urls   map[string]string // of a second copy of the participant; nil means the first
 	signer signer            // nil means signing as the coordinator does
+	header http.Header       // added to every call after it is signed
 }
 
 // branch is one branch of one transaction, with the values to send in its calls.
@@ -208,6 +210,7 @@ func (e *env) exchange(timeout time.Duration, method, url string, h http.Header,
 		return response{Result: rm.Result{Reason: err.Error()}}
 	}
 	req.Header = h
+	maps.Copy(req.Header, e.header)
 	req.Header.Set("Accept-Encoding", "identity")
 	resp, err := e.suite.client.Do(req)
 	if err != nil {
@@ -220,6 +223,7 @@ func (e *env) exchange(timeout time.Duration, method, url string, h http.Header,
 		busy:        resp.StatusCode == http.StatusServiceUnavailable,
 		contentType: resp.Header.Get("Content-Type"),
 		identity:    resp.Header.Get(rm.IdentityHeader),
+		header:      resp.Header,
 		body:        string(received),
 	}
 	switch {

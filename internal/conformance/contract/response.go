@@ -3,6 +3,7 @@ package contract
 import (
 	"bytes"
 	"fmt"
+	"net/http"
 
 	"github.com/assent-tx/assent/internal/node/rm"
 )
@@ -17,6 +18,7 @@ type response struct {
 	busy        bool // the service has put the call off, as with a 503
 	contentType string
 	identity    string // as echoed in the header
+	header      http.Header
 	body        string
 	rm.Result
 }

@@ -69,6 +69,10 @@ type Target struct {
 
 	// External is an action without a tombstone, whose do returns its idempotency key.
 	External Action
+	// Contracts means that it has the typed handlers bill and pay, and obeys Assent-On-Misfit.
+	Contracts bool
+	// Timeouts holds the registered timeout of each action, or 0.
+	Timeouts map[string]time.Duration
 	// Block runs a query on the application's pool that waits for every prepared branch. Blocked counts such queries.
 	Block   func(ctx context.Context) error
 	Blocked func(ctx context.Context) (int, error)

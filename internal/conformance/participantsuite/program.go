@@ -286,8 +286,26 @@ func (p *program) readFeatures(ctx context.Context, target *contract.Target, r *
 			Name: externalName, Undo: true, Succeed: payload("add"), Refuse: payload("refuse"), Throw: payload("throw"),
 		}
 	}
+	if slices.Contains(declared.Features, "contracts") {
+		if err := describeContracts(target, r); err != nil {
+			return err
+		}
+	}
 	if slices.Contains(declared.Features, "shared_pool") && target.Blocked != nil {
 		target.Block = p.block
 	}
-	return applyFeatures(target, declared.Features, slices.Concat(programFeatures, []string{"external", "shared_pool"}))
+	return applyFeatures(target, declared.Features, slices.Concat(programFeatures, []string{"external", "shared_pool", "contracts"}))
+}
+
+// describeContracts fills in what the cases of the feature contracts need from a registration.
+func describeContracts(t *contract.Target, r *registration) error {
+	bill, pay := r.Actions["bill"], r.Actions["pay"]
+	if bill.Undo == "" || !bill.Tombstone || pay.Undo == "" || pay.Tombstone {
+		return errors.New(`the feature contracts needs the actions "bill", with tombstone, and "pay", without it. Both need an undo`)
+	}
+	t.Contracts, t.Timeouts = true, make(map[string]time.Duration)
+	for name := range r.Actions {
+		t.Timeouts[name] = r.Actions[name].Timeout.Duration
+	}
+	return nil
 }

@@ -18,13 +18,15 @@ type registration struct {
 
 // urls returns the registered URLs by the routes of package contract.
 func (r *registration) urls() map[string]string {
-	add, charge := r.Actions[actionName], r.Actions[externalName]
-	return map[string]string{
+	urls := map[string]string{
 		"prepare": r.HTTP.Prepare, "commit": r.HTTP.Commit, "rollback": r.HTTP.Rollback, "status": r.HTTP.Status,
-		"execute": r.HTTP.Execute, "in-doubt": r.HTTP.InDoubt,
-		"actions/add/do": add.Do, "actions/add/undo": add.Undo, "actions/add/validate": add.Validate,
-		"actions/charge/do": charge.Do, "actions/charge/undo": charge.Undo,
+		"execute": r.HTTP.Execute, "in-doubt": r.HTTP.InDoubt, "batch": r.HTTP.Batch,
 	}
+	for name := range r.Actions {
+		a, route := r.Actions[name], "actions/"+name
+		urls[route+"/do"], urls[route+"/undo"], urls[route+"/validate"] = a.Do, a.Undo, a.Validate
+	}
+	return urls
 }
 
 // registry is the part of a coordinator's API that a participant needs to register. It serves one process.
