@@ -338,6 +338,15 @@ groups:
           summary: "The database of {{ $labels.service }} has lost commits"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcommitslost
 
+      - alert: AssentFieldsDropped
+        expr: max by (job, cluster, service) (assent:finding{kind="fields_dropped"})
+        for: 1m
+        keep_firing_for: 2m
+        labels: {severity: info, finding: fields_dropped}
+        annotations:
+          summary: "{{ $labels.service }} takes messages without some of their fields"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentfieldsdropped
+
       - alert: AssentHazardOpen
         expr: max by (job, cluster) (assent:finding{kind="hazard", severity="critical"})
         keep_firing_for: 2m

@@ -56,7 +56,7 @@ func (d *Driver) AddVitals(v *wire.Vitals) {
 	v.Orphans, v.OrphanCounts, v.SweepErrors = swept.Orphans, swept.Counts, swept.Errors
 	v.Problems, v.StarvedChecks, v.CleanupErrors = d.problems(swept.Problems), swept.Starved, swept.CleanupErrors
 	v.DatabaseProblems, v.VerifyErrors = d.verifier.Report()
-	v.OversizedPools = d.oversizedPools()
+	v.OversizedPools, v.DroppedFields = d.oversizedPools(), d.dropped.report()
 	if q, ok := d.caller.(queueReporter); ok {
 		v.Queueing = q.Queueing(wire.RecentWindow)
 	}

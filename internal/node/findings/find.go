@@ -25,7 +25,7 @@ func (s *Snapshot) find() []Finding {
 	all = append(all, s.operationsFiles()...)
 	all = append(all, s.zoneFindings()...)
 	all = append(all, s.branchLimits()...)
-	all = slices.Concat(all, s.localCommitsOff(), s.oversizedPools(), s.nodesCannotCall(), s.jointBranchesStuck())
+	all = slices.Concat(all, s.localCommitsOff(), s.oversizedPools(), s.nodesCannotCall(), s.jointBranchesStuck(), s.fieldsDropped())
 	all = s.withImpairedNodes(all)
 	slices.SortStableFunc(all, func(a, b Finding) int {
 		return cmp.Or(severityRank[b.Severity]-severityRank[a.Severity], b.TotalAffected()-a.TotalAffected(),

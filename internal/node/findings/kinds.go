@@ -18,6 +18,7 @@ const (
 	CallsConflicting   Kind = "calls_conflicting"
 	RateLimited        Kind = "rate_limited"
 	ValidationsSkipped Kind = "validations_skipped"
+	FieldsDropped      Kind = "fields_dropped"
 	Hazard             Kind = "hazard"
 	UndoStuck          Kind = "undo_stuck"
 	NotDelivered       Kind = "not_delivered"
@@ -159,6 +160,11 @@ var kinds = map[Kind]kindRow{
 		delays:  delays{Warning: 5 * time.Minute, Notice: 15 * time.Minute},
 		summary: "Messages to %s are accepted without their validation",
 		symptom: "Messages to a service are accepted without their validation, so an invalid message stays in the outbox.",
+	},
+	FieldsDropped: {
+		alert: "AssentFieldsDropped", scope: aService, badge: "Fields dropped", delays: delays{Notice: time.Minute},
+		summary: "%s takes messages without some of their fields",
+		symptom: "A service has taken a message with a field that its handler does not know.",
 	},
 	Hazard: {
 		alert: "AssentHazardOpen", scope: aService, badge: "Hazard", merged: true,

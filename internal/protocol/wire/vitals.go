@@ -61,6 +61,8 @@ type Vitals struct {
 	// Queueing has the services inside which its calls have recently queued, with the max_in_flight that would prevent that.
 	Queueing map[string]int `json:"Queueing,omitzero"`
 
+	DroppedFields []DroppedFields `json:"DroppedFields,omitzero"` // latest first; the list is capped
+
 	// The findings of the sweep. Only the leader of shard 0 has any. The lists are capped.
 	Orphans      []Orphan       `json:"Orphans,omitzero"`
 	OrphanCounts map[string]int `json:"OrphanCounts,omitzero"` // total number of orphans, by service

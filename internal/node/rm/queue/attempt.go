@@ -10,6 +10,8 @@ import (
 // response is no longer needed, and extended while it waits in the service's queue. A transport honors
 // the deadline by calling Take and Leave around whatever it blocks on, or by using Context.
 type Attempt struct {
+	Terms // never written during Send
+
 	mu        sync.Mutex
 	timeout   time.Duration
 	deadline  time.Time
@@ -17,6 +19,12 @@ type Attempt struct {
 	why       string    // the reason for abandoning the attempt
 	announced bool      // the service knows the deadline, so it cannot be extended
 	waits     Deadliner // what the attempt is currently blocked on, or nil
+}
+
+// Terms tell a participant what to do with a payload that does not fit its handler.
+type Terms struct {
+	OnMisfit     string // rm.Decline, rm.Refuse or empty
+	IgnoreFields string // the value of rm.IgnoreFieldsHeader
 }
 
 // Deadliner is something that an attempt can block on. It fails after the deadline, ending the attempt.

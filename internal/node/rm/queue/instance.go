@@ -14,23 +14,18 @@ import (
 // route sends a call to the service's instances in turn, until one takes it. The result is Undelivered only if
 // the call has reached none of them.
 func (q *Queue) route(j *job) rm.Result {
-	if len(j.endpoint.Instances) == 0 {
-		return q.send(j, "", &j.endpoint)
-	}
+	list := q.candidates(j)
+	j.attempt.Terms = q.firstOffer(j, len(list))
 	var out rm.Result
-	for n, in := range q.candidates(j) {
+	var declines []decline
+	for n, in := range list {
 		if n > 0 && j.attempt.AbandonReason() != "" {
-			break
+			return out
 		}
-		q.mu.Lock()
-		j.url, j.instance, j.sentUs = in.URL(j.call), in.Name, q.nowUs()
-		q.mu.Unlock()
-		began := time.Now()
-		r := q.send(j, in.Name, &in.Endpoint)
-		r.Instance = in.Name
-		q.observe(j, in, &r, hasHung(&r, time.Since(began)))
-		switch {
-		case r.Lost() && in.Name != j.call.Instance: // another instance may hold the branch
+		switch r := q.sendTo(j, in); {
+		case r.Misfit:
+			out, declines = r, append(declines, decline{in, r.UnknownFields})
+		case r.Lost() && r.Instance != j.call.Instance: // another instance may hold the branch
 			out = r
 		case !r.Undelivered:
 			return r
@@ -38,12 +33,38 @@ func (q *Queue) route(j *job) rm.Result {
 			out = r
 		}
 	}
+	if len(declines) > 0 {
+		return q.afterDeclines(j, declines, len(list))
+	}
 	return out
+}
+
+// onlyInstance is the list of candidates for a service that has only its nameless instance.
+var onlyInstance = []*rm.Instance{nil}
+
+// sendTo sends a call to one of its candidates.
+func (q *Queue) sendTo(j *job, in *rm.Instance) rm.Result {
+	if in == nil {
+		return q.send(j, "", &j.endpoint)
+	}
+	q.mu.Lock()
+	j.url, j.instance, j.sentUs = in.URL(j.call), in.Name, q.nowUs()
+	q.mu.Unlock()
+	began := time.Now()
+	r := q.send(j, in.Name, &in.Endpoint)
+	r.Instance = in.Name
+	if !r.Misfit { // a declined payload says nothing about the instance's health
+		q.observe(j, in, &r, hasHung(&r, time.Since(began)))
+	}
+	return r
 }
 
 // candidates returns the instances that can take the call, in the order in which to try them. It is never empty.
 func (q *Queue) candidates(j *job) []*rm.Instance {
 	c, all := j.call, j.endpoint.Instances
+	if len(all) == 0 {
+		return onlyInstance
+	}
 	list := make([]*rm.Instance, 0, len(all))
 	for _, strict := range [...]bool{true, false} {
 		for i := range all {

@@ -54,6 +54,7 @@ type Queue struct {
 	profiles profiles
 	pacers   map[string]*pacer                     // only services with a declared rate
 	failures map[string]map[string]*instanceHealth // by service and instance; no inner map is empty
+	ignored  map[string]map[string]ignoredFields   // by service and action
 }
 
 // maxIdleWorkers bounds the workers that are kept for reuse, along with their grown stacks. Calls arrive
@@ -78,6 +79,7 @@ func New(cfg Config, transports ...Transport) *Queue {
 	}
 	q.ended.L = &q.mu
 	q.pacers = map[string]*pacer{}
+	q.ignored = map[string]map[string]ignoredFields{}
 	q.profiles.byLane = map[lane]*flow.Profile{}
 	q.echoes.renewed, q.echoes.byService = cfg.Renewed, make(map[string]map[source]*echo)
 	return q
@@ -163,6 +165,7 @@ func (q *Queue) Update(name string, e rm.Endpoint) {
 	defer q.mu.Unlock()
 	q.forgetFailures(name, &e)
 	q.echoes.forget(name, &e)
+	delete(q.ignored, name)
 	for _, l := range lanesOf(name) {
 		s := q.services[l]
 		if s == nil {

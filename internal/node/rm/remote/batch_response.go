@@ -223,8 +223,8 @@ func (b *callBatch) deliver(line *BatchLine, err error, resp *response) {
 		b.end(m, outcome{alone: true, delivered: resp.resent})
 	default:
 		m.buf.Write(line.Body[:min(len(line.Body), rm.MaxResponseBytes+1)])
-		b.end(m, outcome{resp: &response{
-			status: line.Status, header: line.Header, contentType: line.Header.Get("Content-Type"), identity: resp.identity, resent: resp.resent,
-		}})
+		own := newResponse(line.Status, line.Header)
+		own.identity, own.resent = resp.identity, resp.resent
+		b.end(m, outcome{resp: own})
 	}
 }

@@ -17,6 +17,8 @@ type response struct {
 	header      http.Header // nil if no header is relevant
 	contentType string      // may be empty if it does not affect how the body is read
 	identity    string      // the value of rm.IdentityHeader
+	checked     bool        // rm.FieldsHeader says so
+	dropped     string      // the value of rm.DroppedFieldsHeader
 	body        io.Reader   // nil if the complete body is in whole
 	whole       []byte      // aliases the connection's buffer
 	last        bool        // the connection cannot be reused
@@ -32,7 +34,9 @@ func (c *conn) readResponse() (*response, error) {
 	buffered, _ := c.br.Peek(c.br.Buffered()) // cannot fail
 	if body, contentType, ok := plainOK(buffered); ok {
 		_, _ = c.br.Discard(len(buffered)) // cannot fail
-		return &response{status: http.StatusOK, whole: body, contentType: contentType, identity: identityIn(buffered)}, nil
+		a := &response{status: http.StatusOK, whole: body, contentType: contentType}
+		a.scanHeader(buffered)
+		return a, nil
 	}
 	for {
 		resp, err := http.ReadResponse(c.br, nil) //nolint:bodyclose // release or drop takes care of the connection
@@ -40,12 +44,18 @@ func (c *conn) readResponse() (*response, error) {
 			return nil, err
 		}
 		if resp.StatusCode >= 200 || resp.StatusCode == http.StatusSwitchingProtocols { // c.left bounds the 1xx responses
-			return &response{
-				status: resp.StatusCode, header: resp.Header, contentType: resp.Header.Get("Content-Type"),
-				identity: resp.Header.Get(rm.IdentityHeader),
-				body:     resp.Body, last: resp.Close || resp.StatusCode < 200,
-			}, nil
+			a := newResponse(resp.StatusCode, resp.Header)
+			a.identity, a.body, a.last = resp.Header.Get(rm.IdentityHeader), resp.Body, resp.Close || resp.StatusCode < 200
+			return a, nil
 		}
+	}
+}
+
+// newResponse returns a response without its body and identity.
+func newResponse(status int, header http.Header) *response {
+	return &response{
+		status: status, header: header, contentType: header.Get("Content-Type"),
+		checked: header.Get(rm.FieldsHeader) == rm.FieldsChecked, dropped: header.Get(rm.DroppedFieldsHeader),
 	}
 }
 
@@ -91,16 +101,21 @@ func plainOK(b []byte) (body []byte, contentType string, ok bool) {
 	return b, contentType, ok && string(length) == strconv.Itoa(len(b))
 }
 
-// identityIn returns the value of rm.IdentityHeader in a response that plainOK has accepted.
-func identityIn(b []byte) string {
+// scanHeader copies Assent's own headers from a response that plainOK has accepted.
+func (a *response) scanHeader(b []byte) {
 	for {
 		var line []byte
 		line, b, _ = bytes.Cut(b, lineEnd)
-		if len(line) == 0 {
-			return ""
-		}
-		if name, value, _ := bytes.Cut(line, []byte(":")); is(name, rm.IdentityHeader) {
-			return string(bytes.TrimSpace(value))
+		name, value, _ := bytes.Cut(line, []byte(":"))
+		switch value = bytes.TrimSpace(value); {
+		case len(line) == 0:
+			return
+		case is(name, rm.IdentityHeader) && a.identity == "":
+			a.identity = string(value)
+		case is(name, rm.FieldsHeader):
+			a.checked = string(value) == rm.FieldsChecked
+		case is(name, rm.DroppedFieldsHeader):
+			a.dropped = string(value)
 		}
 	}
 }

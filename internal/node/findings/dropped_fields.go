@@ -1,0 +1,37 @@
+package findings
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// fieldsDropped reports the services that have taken messages without some of their fields.
+func (s *Snapshot) fieldsDropped() (all []Finding) {
+	byService := map[string][]wire.DroppedFields{}
+	for i := range s.Vitals {
+		for _, d := range s.Vitals[i].DroppedFields {
+			byService[d.Service] = append(byService[d.Service], d)
+		}
+	}
+	for _, service := range slices.Sorted(maps.Keys(byService)) {
+		var actions []string
+		for _, d := range byService[service] {
+			actions = append(actions, d.Action)
+		}
+		latest := slices.MaxFunc(byService[service], func(a, b wire.DroppedFields) int { return a.At.Compare(b.At) })
+		all = append(all, Finding{
+			Kind: FieldsDropped, Severity: Notice, Subject: service, LastError: latest.Action + " does not know " + latest.Fields,
+			Cause:       service + " has taken messages with fields that it does not know",
+			Affected:    []Affected{{Text: "Messages for " + joinNames(slices.Compact(slices.Sorted(slices.Values(actions)))) + " ran without those fields."}},
+			NotAffected: "The messages were delivered. Operations and actions with an undo refuse such fields.",
+			Outlook:     "This clears an hour after the last such message.",
+			Remedies: []Remedy{
+				{Case: "The handler needs the fields", Advice: "Deploy a version that knows them, and repair what the earlier messages have written."},
+				{Case: "The handler ignores them on purpose", Advice: "Give it an open type."},
+			},
+		})
+	}
+	return all
+}
