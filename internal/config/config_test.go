@@ -81,6 +81,23 @@ func TestFlagsOverrideEnvironmentWhichOverridesFile(t *testing.T) {
 	}
 }
 
+func TestALimitIsHardWhereverItIsSet(t *testing.T) {
+	expect := func(timeout, prepared bool, args ...string) {
+		t.Helper()
+		s, err := parse(t, append(args, "--data", "d")...)
+		if err != nil || s.HardTransactionTimeout != timeout || s.HardMaxPreparedTime != prepared {
+			t.Errorf("%q: hard limits are %v and %v: %v", args, s.HardTransactionTimeout, s.HardMaxPreparedTime, err)
+		}
+	}
+	expect(false, false)
+	expect(false, true, "--max-prepared-time", "5s")
+	expect(true, false, "--config", write(t, "transaction-timeout: 10s"))
+	t.Setenv("ASSENT_MAX_PREPARED_TIME", " ")
+	expect(false, false)
+	t.Setenv("ASSENT_MAX_PREPARED_TIME", "5s")
+	expect(false, true)
+}
+
 func TestEnvironmentCanNameTheConfigFile(t *testing.T) {
 	t.Setenv("ASSENT_CONFIG", write(t, "data: d\nmax-keys: 7\nallow-network: [10.0.0.0/8, 192.168.0.0/16]\n"))
 	s, err := parse(t)

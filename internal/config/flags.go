@@ -66,6 +66,12 @@ func settle(command *kong.Node) {
 	}
 }
 
+// isSet reports whether the command line, the environment or the configuration file sets a flag of `serve`.
+func isSet(ctx *kong.Context, name string) bool {
+	return !input.Blank(os.Getenv(variable(name))) ||
+		slices.ContainsFunc(ctx.Path, func(p *kong.Path) bool { return p.Flag != nil && p.Flag.Name == name })
+}
+
 // route passes a flag or an argument through the reader that its placeholder, name or type calls for.
 // Only what verbatim selects is exempt, so a new flag is covered without further work.
 func route(v *kong.Value) {

@@ -69,7 +69,7 @@ type Request struct {
 	// needed even after the timeout. A call whose response would come too late leaves its slot to other calls.
 	// For a validation, TimeLeftUs is how long the call may wait to be sent.
 	TimeLeftUs int64
-	// TxnTimeoutUs is the whole timeout of the transaction, if TimeLeftUs is set.
+	// TxnTimeoutUs is the timeout of the transaction without the allowance for its actions, if TimeLeftUs is set.
 	TxnTimeoutUs int64
 	// ReserveUs is the least time that the transaction must have left for the call to be worth a slot under overload.
 	ReserveUs int64

@@ -151,7 +151,8 @@ func (s *Shard) awaitedService(id txnid.ID, w *newWork) string {
 func (s *Shard) postpone(ev *Submit, w waiter, service string) {
 	all := &s.postponed
 	key := ownedKey{s.ownerOf(ev), ev.Idempotency.Key}
-	deadlineUs := s.now.MonoUs + int64(ev.Demand.TimeoutMs)*1000
+	patienceUs := int64(ev.Demand.TimeoutMs-ev.Demand.AllowanceMs) * 1000
+	deadlineUs := s.now.MonoUs + patienceUs
 	var sub *postponed
 	for _, earlier := range all.byID[ev.ID] {
 		deadlineUs = min(deadlineUs, earlier.deadlineUs)
@@ -164,7 +165,7 @@ func (s *Shard) postpone(ev *Submit, w waiter, service string) {
 			s.abortPostponed(ev.ID, w, service)
 			return
 		}
-		sub.extended, deadlineUs = true, s.now.MonoUs+min(testResultUs, int64(ev.Demand.TimeoutMs)*1000)
+		sub.extended, deadlineUs = true, s.now.MonoUs+min(testResultUs, patienceUs)
 	}
 	l := s.lineFor(service)
 	if sub == nil {
