@@ -7,7 +7,7 @@ import { guardOmitted } from "./omitted.js";
 import { type NewWork, OverloadRetries, RetryBudget } from "./overload.js";
 import type { ConnectionOptions } from "./settings.js";
 import { parseObject, readRejection, retryDelayMs } from "./status.js";
-import type { Transaction } from "./transaction.js";
+import { parseDuration, type Transaction } from "./transaction.js";
 import type { Failure, HttpResponse } from "./transport.js";
 
 /** Rejections that follow from the transaction's id or record, and so apply to earlier attempts too. */
@@ -97,7 +97,7 @@ export class Api {
       const canceled = failure && signal?.aborted; // a healthy node may have been holding the request
       if (!canceled) permit?.report("status" in response && response.status < 500);
       if (failure?.silent) silences++;
-      const result = classify(response, call);
+      const result = classify(response, call, scope);
       maybeAccepted ||= result.kind === "unconfirmed" || result.kind === "broken";
       if (result.kind === "success") {
         if (call.adds) this.#budget.earn();
@@ -144,11 +144,12 @@ export class Api {
   }
 }
 
-function classify<T>(response: HttpResponse | Failure | WrongCluster, call: Call<T>): Result<T> {
+function classify<T>(response: HttpResponse | Failure | WrongCluster, call: Call<T>, scope: Scope): Result<T> {
   if ("wrongCluster" in response) return { kind: "rejected", error: new Rejected("WRONG_CLUSTER", response.wrongCluster) };
   if ("failure" in response) return { kind: response.sent ? "unconfirmed" : "unsent", error: response.failure };
   if (response.status === 200) {
     const body = parseObject(response.body);
+    followTimeout(scope, body);
     const value = call.accept(body);
     if (value !== undefined) return { kind: "success", value };
     if (typeof body.state === "string") return { kind: "unconfirmed", error: `the last reported state is ${body.state}` };
@@ -160,6 +161,15 @@ function classify<T>(response: HttpResponse | Failure | WrongCluster, call: Call
   // An election takes less than the second that a node without a leader asks for.
   const longestMs = response.status === 429 || rejected?.reason === KEY_IN_USE ? Infinity : 250;
   return { kind, error, delayMs: Math.min(1000 * Number(response.headers["retry-after"]) || 0, longestMs) };
+}
+
+/** The coordinator adds the timeouts of a submission's actions to its default timeout, so only a response can show that. */
+function followTimeout(scope: Scope, { timeout }: Record<string, unknown>): void {
+  if (scope.assumedTimeoutMs === undefined || typeof timeout !== "string") return;
+  const moreMs = parseDuration(timeout) - scope.assumedTimeoutMs;
+  if (moreMs <= 0) return;
+  scope.deadline.extend(moreMs);
+  scope.assumedTimeoutMs += moreMs;
 }
 
 function kindOf(status: number, reason: string | undefined): Kind {

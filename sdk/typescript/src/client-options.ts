@@ -38,7 +38,7 @@ export interface SubmitOptions extends CallOptions {
   idempotencyKey?: string;
   /**
    * The time allowed until the decision. If one of several services is down, the submission first waits up to as long again
-   * before it begins. Default: 10 seconds.
+   * before it begins. Default: 10 seconds, plus up to a minute for the timeouts of its actions.
    */
   timeoutMs?: number;
   /**
@@ -69,7 +69,7 @@ export interface RunOptions extends CallOptions {
 }
 
 export interface CommitOptions extends RunOptions {
-  /** The time allowed from the submission until the local COMMIT. Default: 10 seconds. */
+  /** The time allowed from the submission until the local COMMIT. Default: as for `submit`. */
   timeoutMs?: number;
   /** Keys of the local service. A transaction that locks them sees both the local work and the operations, or neither. */
   locks?: readonly Lock[];

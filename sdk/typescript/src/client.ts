@@ -40,6 +40,8 @@ import {
 import { Tx } from "./tx.js";
 
 const SUBMIT_TIMEOUT_MS = 10_000;
+/** The coordinator adds up to a minute for the timeouts of a submission's actions. */
+const LONGEST_DEFAULT_TIMEOUT_MS = SUBMIT_TIMEOUT_MS + 60_000;
 const RUN_TIMEOUT_MS = 60_000;
 const TRIES = 10;
 const RESERVE_FIRST_LIMIT = 128;
@@ -85,7 +87,7 @@ export class Assent<Db = never> {
     const { timeoutMs, wait, labels } = options;
     const key = keyOf(options);
     // If a service is down, the submission can wait for its whole timeout before it begins.
-    const scope = this.#scope(2 * (timeoutMs ?? SUBMIT_TIMEOUT_MS) + GRACE_MS, options);
+    const scope = this.#submissionScope(options, 2);
     const body = {
       operations: operations.map(encodeOperation),
       timeout: duration(timeoutMs),
@@ -138,7 +140,10 @@ export class Assent<Db = never> {
   ): Promise<T> {
     const { options, work } = commitArguments<CommitOptions, LocalDb, T>(local, second, third);
     assertOutside();
-    return this.#decideLocally(local.service, options, (submission) => commitLocally(local, submission, work, options.signal));
+    const submissionMs = (options.timeoutMs ?? LONGEST_DEFAULT_TIMEOUT_MS) + GRACE_MS;
+    return this.#decideLocally(local.service, options, (submission) =>
+      commitLocally(local, submission, work, options.signal, submissionMs),
+    );
   }
 
   /**
@@ -167,7 +172,7 @@ export class Assent<Db = never> {
     const { options, call } = reserveFirstArguments<CommitOptions, LocalDb, T>(local, operations, third, fourth);
     const slots = this.#slots.get(local.service) ?? new Slots(this.#reserveFirstLimit);
     this.#slots.set(local.service, slots);
-    const scope = this.#scope((options.timeoutMs ?? SUBMIT_TIMEOUT_MS) + GRACE_MS, options);
+    const scope = this.#submissionScope(options);
     const attempt = (submission: Submission): Promise<T> => new ReserveFirst(call, submission, slots, scope.deadline).run();
     return this.#decideLocally(local.service, options, attempt, scope);
   }
@@ -327,9 +332,8 @@ export class Assent<Db = never> {
       labels,
       idempotency_key: keyOf(options),
     };
-    const newScope = (): Scope => shared ?? this.#scope((timeoutMs ?? SUBMIT_TIMEOUT_MS) + GRACE_MS, options);
+    const newScope = (): Scope => shared ?? this.#submissionScope(options);
     const request = { fields, wait, failFast: this.#failFast, background: this.#background, signal, newScope };
-    const retryBy = shared?.deadline.share(TIMELY_SHARE);
     let conflict: unknown;
     for (let tried = 1; ; tried++) {
       signal?.throwIfAborted();
@@ -339,6 +343,7 @@ export class Assent<Db = never> {
       } catch (error) {
         // The deadline has cut a retry off, so the conflict is why the call has failed.
         if (conflict && shared?.deadline.passed && !signal?.aborted && !submission.hasResponse) throw conflict;
+        const retryBy = shared?.deadline.share(TIMELY_SHARE); // the attempt may have extended the deadline
         if (tried >= tries || !(await submission.mayRetry(retryBy?.remainingMs)) || retryBy?.passed) throw error;
         conflict = error;
       }
@@ -390,6 +395,12 @@ export class Assent<Db = never> {
   #deadline(ms: number, { signal }: CallOptions): Deadline {
     if (Number.isNaN(ms) || typeof ms !== "number") throw new UsageError("timeoutMs must be a number of milliseconds");
     return new Deadline(ms, signal);
+  }
+
+  /** Allows for a submission's timeout, or a multiple of it. */
+  #submissionScope(options: SubmitOptions | CommitOptions, multiple = 1): Scope {
+    const scope = this.#scope(multiple * (options.timeoutMs ?? SUBMIT_TIMEOUT_MS) + GRACE_MS, options);
+    return options.timeoutMs === undefined ? { ...scope, assumedTimeoutMs: SUBMIT_TIMEOUT_MS } : scope;
   }
 
   #scope(ms: number, options: CallOptions): Scope {

@@ -6,7 +6,7 @@ export const LONGEST_TIMER_MS = 2 ** 31 - 1;
 export class Deadline {
   readonly signal: AbortSignal | undefined;
   readonly #began = performance.now();
-  readonly #at: number;
+  #at: number;
 
   constructor(ms: number, signal?: AbortSignal) {
     this.#at = this.#began + ms;
@@ -19,6 +19,11 @@ export class Deadline {
 
   get passed(): boolean {
     return this.remainingMs === 0;
+  }
+
+  /** Postpones the deadline. It does not affect a wait that has begun, or an earlier `share`. */
+  extend(ms: number): void {
+    this.#at += ms;
   }
 
   /** Returns the deadline that passes after a fraction of this one's whole time. */

@@ -136,6 +136,12 @@ export class Refusal extends Error {
   }
 }
 
+/**
+ * A refusal that the provider has stored under the call's idempotency key, and repeats for that key, such as a declined card.
+ * From an external action, it states that no attempt has taken effect, or ever will. Anywhere else, it is a plain refusal.
+ */
+export class Declined extends Refusal {}
+
 /** Returns the members that describe a refusal in the participant protocol. */
 export function encodeRefusal({ message, code }: Refusal): { reason: string; code?: string } {
   return { reason: message.toWellFormed(), code: typeof code === "string" && REFUSAL_CODE.test(code) ? code : undefined };

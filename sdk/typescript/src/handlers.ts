@@ -1,22 +1,10 @@
-import { Refusal, UsageError } from "./errors.js";
+import { Contract, type Decoded, Misfit, type Schema, undecodable } from "./contract.js";
+import { UsageError } from "./errors.js";
 import { type AsJson, isObject } from "./json.js";
-import { encodeLocks, type LockMode } from "./transaction.js";
+import { duration, encodeLocks, type LockMode } from "./transaction.js";
 
-/** A validator that follows Standard Schema, such as one from Zod, Valibot or ArkType. */
-export interface Schema<Output> {
-  readonly "~standard": {
-    readonly validate: (value: unknown) => Validation<Output> | Promise<Validation<Output>>;
-  };
-}
-
-type Validation<Output> =
-  | { readonly value: Output; readonly issues?: undefined }
-  | {
-      readonly issues: readonly {
-        readonly message: string;
-        readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined;
-      }[];
-    };
+/** Leaves time for a provider that takes 30 seconds. */
+const EXTERNAL_TIMEOUT_MS = 35_000;
 
 /** The call that a handler serves. */
 export interface Call {
@@ -35,15 +23,22 @@ type ScalarType = "integer" | "number" | "string" | "uuid" | "boolean" | "json";
 
 /** Lets the coordinator derive the locks from each payload, so that clients name no keys. */
 export interface Declaration {
-  /** The members of the payload that the locks use. */
-  params?: Record<string, ScalarType | `${ScalarType}[]`>;
+  /** The members of the payload that the locks use. A type with `?`, such as `"integer?"`, is optional. */
+  params?: Record<string, `${ScalarType}${"" | "[]"}${"" | "?"}`>;
   /** Templates such as `"accounts/{account}"`. */
   locks?: readonly (string | { key: string; mode?: LockMode })[];
 }
 
-export interface ActionOptions<Db, Payload, Result> extends Declaration {
+export interface ActionOptions<Db, Payload, Result, UndoPayload = Payload> extends Declaration {
   /** The compensation. With it, the action runs before the decision, and may declare locks. It gets the result as JSON. */
-  undo?: (db: Db, payload: Payload, result: AsJson<Result>, call: Call) => unknown;
+  undo?: (db: Db, payload: UndoPayload, result: AsJson<Result>, call: Call) => unknown;
+  /** Decodes the undo's payload. Name only what the undo needs, so that it can take older payloads. Default: the action's schema. */
+  undoSchema?: Schema<UndoPayload>;
+  /**
+   * How long the coordinator waits for each call. With an undo, it extends the transaction's default timeout.
+   * Default: 35 seconds for an external action, and otherwise the coordinator's.
+   */
+  timeoutMs?: number;
   /** Checks the payload of an after-commit action before the decision, in addition to the schema. It throws `Refusal`. */
   validate?: (payload: Payload) => unknown;
 }
@@ -60,15 +55,18 @@ export interface ExternalCall extends Call {
   idempotencyKey: string;
 }
 
-/** Calls another system, and returns a JSON result or nothing. It throws `Refusal` only if the call certainly had no effect. */
+/** Calls another system, and returns a JSON result or nothing. It throws `Declined` or `Refusal` only if the call had no effect. */
 export type ExternalHandler<Payload, Result = unknown> = (payload: Payload, call: ExternalCall) => Result | PromiseLike<Result>;
 
-export interface ExternalActionOptions<Payload, Result> extends Omit<ActionOptions<never, Payload, Result>, "undo"> {
+export interface ExternalActionOptions<Payload, Result, UndoPayload = Payload> extends Omit<
+  ActionOptions<never, Payload, Result, UndoPayload>,
+  "undo"
+> {
   /**
    * The compensation, which runs only after the action has succeeded. `call.doKey` is the action's idempotency key.
    * Keep the result small: if the coordinator cannot store it, the transaction aborts and the undo gets null.
    */
-  undo?: (payload: Payload, result: AsJson<Result>, call: ExternalCall & { doKey: string }) => unknown;
+  undo?: (payload: UndoPayload, result: AsJson<Result>, call: ExternalCall & { doKey: string }) => unknown;
 }
 
 export interface ExternalDefinition extends ExternalActionOptions<unknown, unknown> {
@@ -79,18 +77,28 @@ export interface ExternalDefinition extends ExternalActionOptions<unknown, unkno
 
 export type Action<Db> = Definition<Db> | ExternalDefinition;
 
+/** The schemas of a definition, as they judge payloads. */
+export interface Contracts {
+  contract: Contract;
+  undoContract?: Contract;
+}
+
 /** A service's operations and actions. */
 export class Handlers<Db> {
-  readonly operations = new Map<string, Definition<Db>>();
-  readonly actions = new Map<string, Action<Db>>();
+  readonly operations = new Map<string, Definition<Db> & Contracts>();
+  readonly actions = new Map<string, Action<Db> & Contracts>();
 
   add(kind: "operations" | "actions", name: string, definition: Action<Db>): void {
-    const { schema, handler, params = {}, locks, undo } = definition;
+    const { schema, handler, params = {}, locks, undo, undoSchema, timeoutMs } = definition;
     if (this[kind].has(name)) throw new UsageError(`${name} is defined twice`);
     if (kind === "actions") checkName("an action", name);
-    if (typeof schema?.["~standard"]?.validate !== "function" || typeof handler !== "function") {
+    if (!isSchema(schema) || typeof handler !== "function") {
       throw new UsageError(`${name} needs a Standard Schema for its payload, such as one from Zod, and then a function`);
     }
+    if (undoSchema !== undefined && !(undo && isSchema(undoSchema)))
+      throw new UsageError(`the undoSchema of ${name} must be a Standard Schema, and needs an undo`);
+    if (timeoutMs !== undefined && !(Number.isFinite(timeoutMs) && timeoutMs > 0))
+      throw new UsageError(`the timeoutMs of ${name} must be a positive number of milliseconds`);
     if (kind === "actions" && locks && !undo)
       throw new UsageError(`${name} runs after the commit and takes no locks, because it has no undo`);
     for (const lock of locks ?? []) {
@@ -101,17 +109,26 @@ export class Handlers<Db> {
           throw new UsageError(`a lock of ${name} uses {${param}}: declare its type, as in params: { ${param}: "integer" }`);
       }
     }
-    if (definition.external) this.actions.set(name, definition);
-    else this[kind].set(name, definition);
+    const contracts = {
+      contract: new Contract(name, schema, Object.keys(params)),
+      undoContract: undoSchema && new Contract(`the undo of ${name}`, undoSchema),
+    };
+    if (definition.external) this.actions.set(name, { ...definition, ...contracts, timeoutMs: timeoutMs ?? EXTERNAL_TIMEOUT_MS });
+    else this[kind].set(name, { ...definition, ...contracts });
   }
 
-  /** Returns the operation that the payload's `op` names. A service with one operation needs no `op`. */
-  operationFor(payload: unknown): Definition<Db> {
+  /** Decodes a payload for the operation that its `op` names. A service with one operation needs no `op`. */
+  async decodeOperation(payload: unknown): Promise<Decoded & { handler?: Handler<Db, unknown> }> {
     const names = [...this.operations.keys()];
     const op = (isObject(payload) ? payload.op : undefined) ?? (names.length === 1 ? names[0] : undefined);
     const found = typeof op === "string" && this.operations.get(op);
-    if (!found) throw new Refusal(`the payload's "op" must be one of: ${names.join(", ")}`);
-    return found;
+    if (!found) return undecodable(new Misfit(`the payload's "op" must be one of: ${names.join(", ")}`));
+    return { ...(await found.contract.judgeOperation(payload)), handler: found.handler };
+  }
+
+  /** Returns the names of the handlers whose schemas do not reveal which fields they drop. */
+  unchecked(): string[] {
+    return [...this.operations, ...this.actions].filter(([, { contract }]) => !contract.findsUnknownFields).map(([name]) => name);
   }
 
   /** Returns the members of the registration that describe the handlers, which are served under `base`. */
@@ -124,6 +141,7 @@ export class Handlers<Db> {
         {
           do: `${url}/do`,
           validate: `${url}/validate`,
+          timeout: duration(action.timeoutMs),
           ...(action.undo && { undo: `${url}/undo`, ...declare(action) }),
           // An undo cannot stop a call that is on its way to a provider, so it must not overtake an external action.
           ...(action.undo && !action.external && { tombstone: true }),
@@ -158,13 +176,11 @@ export function checkName(what: string, name: string): void {
   }
 }
 
-/** Returns the schema's output, or throws a `Refusal`. */
-export async function validate(schema: Schema<unknown>, payload: unknown): Promise<unknown> {
-  const result = await schema["~standard"].validate(payload);
-  if (!result.issues) return result.value;
-  const problems = result.issues.slice(0, 5).map(({ path = [], message }) => {
-    const member = path.map((segment) => String(typeof segment === "object" ? segment.key : segment)).join(".");
-    return member ? `${member}: ${message}` : message;
-  });
-  throw new Refusal(`invalid payload: ${problems.join("; ")}`);
+const isSchema = (schema: Schema<unknown> | undefined): boolean => typeof schema?.["~standard"]?.validate === "function";
+
+/** The action's schema judges an undo's fields. The undo's own schema may be narrower, so it only has to decode the payload. */
+export async function decodeUndo({ contract, undoContract }: Contracts, payload: unknown): Promise<Decoded> {
+  if (!undoContract) return contract.judge(payload);
+  const decoded = await undoContract.decode(payload);
+  return decoded.misfit ? decoded : { ...decoded, misfit: await contract.findUnknown(payload) };
 }

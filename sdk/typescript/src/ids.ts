@@ -6,6 +6,9 @@ export function newId(): string {
   return idAt(Date.now(), randomDigits());
 }
 
+/** Returns the time in a transaction's id, in milliseconds since 1970. */
+export const timeOf = (id: string): number => Number.parseInt(id.slice(0, 8) + id.slice(9, 13), 16);
+
 const randomDigits = (): string => randomUUID().slice(0, 3);
 
 /** The three digits after the version, which select the home shard. */

@@ -10,9 +10,11 @@ export type {
   RunOptions,
   SubmitOptions,
 } from "./client-options.js";
+export type { Schema } from "./contract.js";
 export type { Database, DatabaseOptions } from "./database.js";
 export {
   Aborted,
+  Declined,
   LocalCommitLost,
   OutcomeUnknown,
   Refusal,
@@ -30,7 +32,6 @@ export type {
   ExternalCall,
   ExternalHandler,
   Handler,
-  Schema,
 } from "./handlers.js";
 export type { KeyOutcome } from "./idempotency.js";
 export { newId } from "./ids.js";

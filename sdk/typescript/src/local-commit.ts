@@ -9,7 +9,7 @@ import type { Operations } from "./additions.js";
 import { CALL_OPTIONS } from "./client-options.js";
 import { Deadline, ignore } from "./deadline.js";
 import { Aborted, UsageError } from "./errors.js";
-import { type Dialect, isLocal, type Local } from "./local.js";
+import { type Dialect, isLocal, type Local, submissionTimes } from "./local.js";
 import { constraintChecks, type GiveUp, LocalTransaction } from "./local-transaction.js";
 import { checkOptions } from "./options.js";
 import type { Operation, Transaction } from "./transaction.js";
@@ -102,12 +102,13 @@ export async function decide<Db, T>(
   return value;
 }
 
-/** Runs one attempt of `commit`. */
+/** Runs one attempt of `commit`, whose submission can take `submissionMs`. */
 export async function commitLocally<Db, T>(
   local: Local<Db>,
   decider: Decider,
   work: LocalWork<Db, T>,
   signal?: AbortSignal,
+  submissionMs = 0,
 ): Promise<T> {
   const dialect = await dialectOf(local);
   const perform = (db: Db, giveUp: GiveUp | undefined): Promise<Performed<T>> => {
@@ -125,7 +126,11 @@ export async function commitLocally<Db, T>(
       return { value, isMarked: true };
     });
   };
-  return decide(local, decider, (begun) => local.transaction(begun), perform);
+  const transact = (begun: Perform<Db>): PromiseLike<unknown> => {
+    submissionTimes.set(begun, submissionMs);
+    return local.transaction(begun);
+  };
+  return decide(local, decider, transact, perform);
 }
 
 export async function dialectOf<Db>({ tracking }: Local<Db>): Promise<Dialect | undefined> {

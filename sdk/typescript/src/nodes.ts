@@ -17,6 +17,8 @@ export interface Scope {
   trace?: Record<string, string>;
   /** Set by the first request, so that a transaction never moves to another cluster. */
   cluster?: string;
+  /** The transaction's timeout on which a default deadline rests. A longer one in a response extends the deadline. */
+  assumedTimeoutMs?: number;
 }
 
 /** The endpoints belong to the wrong clusters, so a retry is pointless. */

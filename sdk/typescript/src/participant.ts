@@ -1,7 +1,8 @@
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { Api } from "./api.js";
 import { Branches, type Setup } from "./branches.js";
-import { CLIENT_OPTIONS } from "./client-options.js";
+import { type CallOptions, CLIENT_OPTIONS } from "./client-options.js";
+import type { Schema } from "./contract.js";
 import { type Database, once } from "./database.js";
 import { UsageError } from "./errors.js";
 import {
@@ -15,9 +16,9 @@ import {
   type ExternalHandler,
   type Handler,
   Handlers,
-  type Schema,
 } from "./handlers.js";
 import { checkOptions, type OptionNames } from "./options.js";
+import { checkPending } from "./pending.js";
 import { dispatch, type Service } from "./protocol.js";
 import { instanceName, Registrar, zoneName } from "./registrar.js";
 import {
@@ -30,6 +31,7 @@ import {
   serveFetch,
   serveNode,
 } from "./routes.js";
+import { RunningCalls } from "./running.js";
 import { type ConnectionOptions, env, isLoopback, lines, parseUrl, readSecret, reloading } from "./settings.js";
 import { parseKeys } from "./signature.js";
 
@@ -71,6 +73,8 @@ const OPERATION_OPTIONS: OptionNames<Declaration> = { params: true, locks: true 
 const ACTION_OPTIONS: OptionNames<ActionOptions<unknown, unknown, unknown> & ExternalActionOptions<unknown, unknown>> = {
   ...OPERATION_OPTIONS,
   undo: true,
+  undoSchema: true,
+  timeoutMs: true,
   validate: true,
 };
 
@@ -83,8 +87,10 @@ export function participant<Db>(name: string, database: Database<Db>, options: P
 export class Participant<Db> {
   readonly #service: Service<Db>;
   readonly #registrar: Registrar;
+  readonly #coordinator: ConnectionOptions;
   readonly #localOnly: boolean;
   #started = false;
+  #closed: Promise<void> | undefined;
   #headers: Record<string, string> = { "content-type": "application/json" };
   #deniedAt = -Infinity;
 
@@ -116,8 +122,19 @@ export class Participant<Db> {
       this.#headers = { ...this.#headers, "assent-identity": data.identity };
       return data;
     };
-    this.#service = { name, handlers, branches, keys, lockTimeoutMs: options.lockTimeoutMs, setup: once(setup), report };
-    this.#registrar = new Registrar(new Api(options.coordinator ?? {}), {
+    const { lockTimeoutMs } = options;
+    this.#service = {
+      name,
+      handlers,
+      branches,
+      externalCalls: new RunningCalls(),
+      keys,
+      lockTimeoutMs,
+      setup: once(setup),
+      report,
+    };
+    this.#coordinator = options.coordinator ?? {};
+    this.#registrar = new Registrar(new Api(this.#coordinator), {
       service: name,
       instance: options.instance ?? instanceName(url),
       zone: zoneName(options.zone ?? env("ASSENT_ZONE")),
@@ -140,11 +157,11 @@ export class Participant<Db> {
    * Defines an action, which commits at once and takes effect exactly once. Without an undo, it runs after the commit
    * and is retried until it succeeds. This covers only work through `db`: for anything else, use `externalAction`.
    */
-  action<Payload, Result>(
+  action<Payload, Result, UndoPayload = Payload>(
     name: string,
     schema: Schema<Payload>,
     handler: Handler<Db, Payload, Result>,
-    options: ActionOptions<Db, Payload, Result> = {},
+    options: ActionOptions<Db, Payload, Result, UndoPayload> = {},
   ): this {
     checkOptions(`the action ${name}`, options, ACTION_OPTIONS);
     return this.#add("actions", name, { ...options, schema, handler } as Definition<Db>);
@@ -152,14 +169,14 @@ export class Participant<Db> {
 
   /**
    * Defines an action whose effect is outside the database, such as a payment. The handler is retried until it returns or
-   * throws `Refusal`, even after an abort, and only then undone. Calls may repeat and overlap, so the provider must
-   * deduplicate them by `call.idempotencyKey`.
+   * throws `Declined` or `Refusal`, even after an abort, and only then undone. Calls may repeat and overlap, so the provider
+   * must deduplicate them by `call.idempotencyKey`.
    */
-  externalAction<Payload, Result>(
+  externalAction<Payload, Result, UndoPayload = Payload>(
     name: string,
     schema: Schema<Payload>,
     handler: ExternalHandler<Payload, Result>,
-    options: ExternalActionOptions<Payload, Result> = {},
+    options: ExternalActionOptions<Payload, Result, UndoPayload> = {},
   ): this {
     checkOptions(`the action ${name}`, options, ACTION_OPTIONS);
     return this.#add("actions", name, { ...options, schema, handler, external: true } as ExternalDefinition);
@@ -185,12 +202,40 @@ export class Participant<Db> {
     const { name, handlers } = this.#service;
     if (handlers.operations.size + handlers.actions.size === 0)
       throw new UsageError(`${name} has no operations or actions: define them before register()`);
+    const unchecked = handlers.unchecked();
+    if (unchecked.length > 0)
+      console.warn(
+        `assent: ${name}: the schemas of ${unchecked.join(", ")} have no JSON Schema, so a field that they drop goes unnoticed: ` +
+          "see docs/guides/typescript.md#schemas-are-contracts",
+      );
     await this.#registrar.start();
   }
 
-  /** Deregisters this instance, and closes its extra connections. Call it before the server stops. The pool stays open. */
-  async close(): Promise<void> {
+  /**
+   * Returns one text for each unfinished undoable action or message of this service that these handlers could not take, or would
+   * take without a field. Call it in a deployment's pipeline, with the role `read-data`. It needs no database, and registers nothing.
+   */
+  async checkPending(options: CallOptions = {}): Promise<string[]> {
+    checkOptions("checkPending", options, { signal: true });
+    const api = new Api(this.#coordinator);
+    try {
+      return await checkPending(api, this.#service.name, this.#service.handlers, options.signal);
+    } finally {
+      api.close();
+    }
+  }
+
+  /**
+   * Deregisters this instance, waits for its running external actions, each for at most its timeout, and closes its extra
+   * connections. Call it before the server stops. The pool stays open.
+   */
+  close(): Promise<void> {
+    return (this.#closed ??= this.#close());
+  }
+
+  async #close(): Promise<void> {
     await this.#registrar.stop();
+    await this.#service.externalCalls.drain();
     await this.#service.branches.close();
   }
 
@@ -205,7 +250,10 @@ export class Participant<Db> {
     return this;
   }
 
-  readonly #serve: Serve = async (read) => ({ ...(await this.#answer(read)), headers: this.#headers });
+  readonly #serve: Serve = async (read) => {
+    const answer = await this.#answer(read);
+    return { ...answer, headers: answer.headers ? { ...this.#headers, ...answer.headers } : this.#headers };
+  };
 
   async #answer(read: () => Promise<IncomingCall>): Promise<Answer> {
     try {

@@ -1,21 +1,28 @@
 import { createHash } from "node:crypto";
 import type { Branches, Setup } from "./branches.js";
-import { encodeRefusal, Refusal } from "./errors.js";
-import { type Action, type Call, type ExternalDefinition, type Handlers, validate } from "./handlers.js";
+import type { Decoded } from "./contract.js";
+import { Declined, encodeRefusal, Refusal } from "./errors.js";
+import { type Action, type Call, type Contracts, decodeUndo, type ExternalDefinition, type Handlers } from "./handlers.js";
+import { timeOf } from "./ids.js";
 import { isObject, members, parse, split, stringify } from "./json.js";
+import { cannotUndo, decline, inputOf, MOVE_ON, policyOf, withFieldHeaders } from "./misfits.js";
 import { inside } from "./nesting.js";
 import { type Answer, HttpError, type IncomingCall } from "./routes.js";
+import type { RunningCalls } from "./running.js";
 import { verifyBody, verifyHeaders, verifySubject } from "./signature.js";
 
 /** Matches the end of the path, because some frameworks remove the prefix under which a handler is mounted. */
 const ROUTE = /\/(?:(prepare|commit|rollback|status|in-doubt)|actions\/([^/]+)\/(do|undo|validate))$/;
 const IDEMPOTENCY_KEY = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\/[1-9]\d*\/(do|undo)$/;
+/** How long a provider is trusted to remember an idempotency key, and thus its refusal. */
+const KEY_LIFETIME_MS = 3_600_000;
 const utf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
 export interface Service<Db> {
   name: string;
   handlers: Handlers<Db>;
   branches: Branches<Db>;
+  externalCalls: RunningCalls;
   lockTimeoutMs: number | undefined;
   /** The signing keys, or undefined if calls need no signature. */
   keys: (() => Buffer[]) | undefined;
@@ -62,6 +69,11 @@ async function serveBranch<Db>(service: Service<Db>, call: IncomingCall, phase: 
   if (!Array.isArray(operations) || !operations.every((op): op is { payload: unknown } => isObject(op) && "payload" in op)) {
     throw new HttpError(400, "operations must be a list of objects with a payload");
   }
+  const policy = policyOf(call);
+  const steps: Awaited<ReturnType<Handlers<Db>["decodeOperation"]>>[] = [];
+  for (const { payload } of operations) steps.push(await service.handlers.decodeOperation(payload));
+  const declined = decline(policy, steps);
+  if (declined) return declined;
   const digest = digestOf(split(members(text).get("operations")!).map((op) => members(op).get("payload")!));
   const context: Call = {
     transaction: String(fields.transaction),
@@ -72,11 +84,10 @@ async function serveBranch<Db>(service: Service<Db>, call: IncomingCall, phase: 
   let position: number | undefined; // of the operation that is running or has failed
   const answer = await service.branches.work({ ...request, count: operations.length, digest }, branch, async (db) => {
     const results = [];
-    for (const { payload } of operations) {
+    for (const step of steps) {
       position = results.length;
-      const { schema, handler } = service.handlers.operationFor(payload);
-      const input = await validate(schema, payload);
-      results.push(await inside(context.transaction, () => handler(db, input, context)));
+      const input = inputOf(step, policy);
+      results.push(await inside(context.transaction, () => step.handler!(db, input, context)));
     }
     position = undefined;
     return results;
@@ -94,7 +105,7 @@ async function serveAction<Db>(
   service: Service<Db>,
   call: IncomingCall,
   name: string,
-  action: Action<Db>,
+  action: Action<Db> & Contracts,
   phase: string,
 ): Promise<Answer> {
   const { headers } = call;
@@ -119,14 +130,27 @@ async function serveAction<Db>(
       throw new HttpError(421, "the call is meant for another service or other data");
     }
   }
-  if (phase === "validate") return validateAction(action, payload);
+  if (action.external && phase !== "validate" && !IDEMPOTENCY_KEY.test(key))
+    throw new HttpError(400, `Idempotency-Key is not transaction/branch/${phase}`);
+
+  const policy = policyOf(call);
+  const decoded = await decodeAction(action, phase, payload);
+  const declined = decline(policy, [decoded]);
+  if (declined) return declined;
+  if (phase === "validate") return validateAction(action, decoded);
   const context: Call = { transaction, branch: Number(branch), token: headers["assent-token"] ?? "", headers };
+  const input = (): unknown => inputOf(decoded, policy);
   if (action.external) {
-    if (!IDEMPOTENCY_KEY.test(key)) throw new HttpError(400, `Idempotency-Key is not transaction/branch/${phase}`);
-    return callExternal(action, phase, payload, isObject(value) ? value.result : null, context).catch((error: unknown) => {
+    if (service.externalCalls.isDraining)
+      return { status: 421, body: '{"error":"the instance is shutting down"}', headers: MOVE_ON };
+    const answer = callExternal(action, phase, input, isObject(value) ? value.result : null, context).catch((error: unknown) => {
       service.report(`the external action ${name} failed in ${key}`, error);
-      throw new HttpError(500, "the call failed: see the participant's log");
+      return (
+        cannotUndo(error, decoded) ?? { status: 500, body: stringify({ error: "the call failed: see the participant's log" }) }
+      );
     });
+    service.externalCalls.add(answer.then(call.delivered), action.timeoutMs!);
+    return phase === "do" ? withFieldHeaders(await answer, decoded, policy) : answer;
   }
 
   const request = {
@@ -139,38 +163,54 @@ async function serveAction<Db>(
     digest: digestOf([call.body]),
     lock_timeout_ms: service.lockTimeoutMs,
   };
-  return service.branches.work(request, `${transaction}/${branch}`, async (db, stored) => {
-    const input = await validate(action.schema, payload);
-    if (phase === "do") return [await inside(transaction, () => action.handler(db, input, context))];
-    await inside(transaction, () => action.undo?.(db, input, parse(stored ?? "null"), context));
-    return [];
+  const id = `${transaction}/${branch}`;
+  if (phase === "do") {
+    const answer = await service.branches.work(request, id, async (db) => [
+      await inside(transaction, () => action.handler(db, input(), context)),
+    ]);
+    return withFieldHeaders(answer, decoded, policy);
+  }
+  let failure: unknown;
+  const answer = await service.branches.work(request, id, async (db, stored) => {
+    try {
+      await inside(transaction, () => action.undo?.(db, input(), parse(stored ?? "null"), context));
+      return [];
+    } catch (error) {
+      throw (failure = error);
+    }
   });
+  return (answer.status === 500 && cannotUndo(failure, decoded)) || answer;
+}
+
+function decodeAction(action: Contracts, phase: string, payload: unknown): Promise<Decoded> {
+  if (phase === "undo") return decodeUndo(action, payload);
+  return phase === "do" ? action.contract.judge(payload) : action.contract.decode(payload);
 }
 
 async function callExternal(
   action: ExternalDefinition,
   phase: string,
-  payload: unknown,
+  input: () => unknown,
   result: unknown,
   context: Call,
 ): Promise<Answer> {
   const { transaction, branch } = context;
   const call = { ...context, idempotencyKey: `${transaction}/${branch}/${phase}` };
   try {
-    const input = await validate(action.schema, payload);
-    if (phase === "do") return { status: 200, body: stringify(await inside(transaction, () => action.handler(input, call))) };
-    await inside(transaction, () => action.undo?.(input, result ?? null, { ...call, doKey: `${transaction}/${branch}/do` }));
+    if (phase === "do") return { status: 200, body: stringify(await inside(transaction, () => action.handler(input(), call))) };
+    await inside(transaction, () => action.undo?.(input(), result ?? null, { ...call, doKey: `${transaction}/${branch}/do` }));
     return { status: 200, body: "{}" };
   } catch (error) {
     if (phase !== "do" || !(error instanceof Refusal)) throw error;
-    // Without `refused`, which would promise that no earlier attempt can still take effect.
-    return { status: 422, body: stringify(encodeRefusal(error)) };
+    // `refused` promises that no earlier attempt can still take effect, which only the provider's record can show.
+    const isFinal = error instanceof Declined && Date.now() - timeOf(transaction) < KEY_LIFETIME_MS;
+    return { status: 422, body: stringify({ ...encodeRefusal(error), ...(isFinal && { refused: true }) }) };
   }
 }
 
-async function validateAction<Db>(action: Action<Db>, payload: unknown): Promise<Answer> {
+async function validateAction<Db>(action: Action<Db>, decoded: Decoded): Promise<Answer> {
   try {
-    const input = await validate(action.schema, payload);
+    const input = decoded.input();
     await action.validate?.(input);
     return { status: 200, body: "{}" };
   } catch (error) {

@@ -1,8 +1,12 @@
 // Connects a participant to node:http, Fastify and the Fetch API.
 import type { IncomingMessage, ServerResponse } from "node:http";
+import { finished } from "node:stream/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 import { UsageError } from "./errors.js";
 
 const MAX_BODY_BYTES = 20 << 20;
+/** The Fetch API does not say when a response is sent, so a server gets this long for it. */
+const FETCH_DELIVERY_MS = 100;
 
 /** A request from the coordinator. The names of its headers are in lowercase. */
 export interface IncomingCall {
@@ -12,11 +16,14 @@ export interface IncomingCall {
   body: Uint8Array;
   /** The caller's address, if the server reveals it. */
   address?: string;
+  /** Waits until the response has left the process, as far as the server reveals that. Call it once the answer is ready. */
+  delivered(): Promise<unknown>;
 }
 
 export interface Answer {
   status: number;
   body: string;
+  headers?: Record<string, string>;
 }
 
 /** A response that is neither a vote nor an outcome. */
@@ -42,15 +49,16 @@ export interface FastifyScope {
 }
 
 interface FastifyReply {
+  raw: ServerResponse;
   code(status: number): unknown;
   headers(values: Record<string, string>): unknown;
 }
 
 /** Work is not canceled when the coordinator disconnects: its retry gets the recorded vote. */
 export async function serveNode(serve: Serve, request: NodeRequest, response: ServerResponse): Promise<void> {
-  const { status, headers, body } = await serve(() => readNode(request));
+  const { status, headers, body } = await serve(() => readNode(request, response));
   if (response.headersSent) return; // a framework's timeout has responded
-  response.writeHead(status, { ...headers, "content-length": Buffer.byteLength(body) }).end(body);
+  response.writeHead(status, { ...sendable(headers, request), "content-length": Buffer.byteLength(body) }).end(body);
   request.resume();
 }
 
@@ -59,10 +67,10 @@ export function mountFastify(serve: Serve, scope: FastifyScope): void {
   scope.removeAllContentTypeParsers();
   scope.addContentTypeParser("*", async () => undefined);
   scope.all("/*", async ({ raw }, reply) => {
-    const { status, headers, body } = await serve(() => readNode(raw));
+    const { status, headers, body } = await serve(() => readNode(raw, reply.raw));
     raw.resume();
     reply.code(status);
-    reply.headers(headers);
+    reply.headers(sendable(headers, raw));
     return body;
   });
 }
@@ -73,16 +81,25 @@ export async function serveFetch(serve: Serve, request: Request): Promise<Respon
     url: request.url,
     headers: Object.fromEntries(request.headers),
     body: await (request.bodyUsed ? keptBody(undefined) : readBody(request.body ?? [])),
+    delivered: () => sleep(FETCH_DELIVERY_MS),
   }));
   return new Response(body, { status, headers });
 }
 
-async function readNode(request: NodeRequest): Promise<IncomingCall> {
+/** HTTP/2 has no header Connection. */
+function sendable(headers: Record<string, string>, request: IncomingMessage): Record<string, string> {
+  if (request.httpVersionMajor !== 2) return headers;
+  const { connection: _connection, ...others } = headers;
+  return others;
+}
+
+async function readNode(request: NodeRequest, response: ServerResponse): Promise<IncomingCall> {
   return {
     method: request.method ?? "",
     url: request.url ?? "",
     headers: request.headers as IncomingCall["headers"], // only Set-Cookie is a list
     address: request.socket.remoteAddress,
+    delivered: () => finished(response),
     body: await (request.readableDidRead
       ? keptBody(request.rawBody ?? request.body)
       : readBody(request.iterator({ destroyOnReturn: false }))),

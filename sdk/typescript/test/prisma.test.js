@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { after, afterEach, before, test } from "node:test";
-import { Assent, participant } from "@assent-tx/sdk";
+import { Assent, localPrisma, participant } from "@assent-tx/sdk";
 import { AssentPrismaPg, assentTables, fromPrisma } from "@assent-tx/sdk/prisma";
 import { startCoordinator } from "@assent-tx/sdk/testing";
 import { PrismaPg } from "@prisma/adapter-pg";
@@ -81,6 +81,25 @@ test("Prisma's timeouts do not end a branch", async () => {
   const hasty = new PrismaClient({ adapter, transactionOptions: { maxWait: 1, timeout: 1 } });
   await run((db) => db.$executeRaw`SELECT pg_sleep(0.05)`.then(() => create(db, "a")), hasty);
   assert.deepEqual(await takeOrders(), ["a"]);
+});
+
+test("in a local commit, only Prisma's default timeout grows by the wait for other services", async (t) => {
+  async function timeoutWith(transactionOptions, prismaOptions, options = {}) {
+    const client = new PrismaClient({ adapter, transactionOptions });
+    const stub = {
+      $connect() {},
+      $queryRawUnsafe: async () => [{ version: "PostgreSQL" }],
+      $transaction: t.mock.fn(assert.fail),
+    };
+    Reflect.set(stub, "_engineConfig", Reflect.get(client, "_engineConfig"));
+    using assent = new Assent({ endpoints: coordinator.url });
+    await assert.rejects(assent.commit(localPrisma("shop-db", stub, prismaOptions), options, () => {}));
+    return stub.$transaction.mock.calls[0].arguments[1]?.timeout;
+  }
+  assert.equal(await timeoutWith(), 5000 + 70_000 + 10_000); // Prisma's, the longest default, and the client's grace
+  assert.equal(await timeoutWith(undefined, undefined, { timeoutMs: 1000 }), 5000 + 1000 + 10_000);
+  assert.equal(await timeoutWith(undefined, { timeout: 5000 }), 5000);
+  assert.equal(await timeoutWith({ timeout: 6000 }), undefined);
 });
 
 test("Prisma's isolation level is not silently ignored", async () => {

@@ -34,6 +34,7 @@ const MEMBERS = {
   "the result of Knex's client.query": { "knex.ts": ["response.rows"] },
   "Kysely's transaction": { "kysely.ts": ["getExecutor"] },
   "Kysely's executor": { "kysely.ts": ["provideConnection", "withConnectionProvider", "withoutPlugins", "executeQuery"] },
+  "Prisma's client": { "local.ts": ["_engineConfig.transactionOptions.timeout"] },
   "Prisma's query": { "prisma-batches.ts and prisma-handle.ts": ["requestTransaction"] },
   "the argument of Prisma's _executeRequest": { "prisma-batches.ts": ["action", "clientMethod", "transaction.kind"] },
   "Prisma's error": {
@@ -78,7 +79,7 @@ before(async () => {
   samples["Kysely's executor"] = samples["Kysely's transaction"].getExecutor?.();
 
   const adapter = new PrismaPg(pool);
-  const prisma = new PrismaClient({ adapter }).$extends({});
+  const prisma = (samples["Prisma's client"] = new PrismaClient({ adapter }).$extends({}));
   const execute = Reflect.get(prisma, "_executeRequest");
   Reflect.set(prisma, "_executeRequest", function (request) {
     return execute.call(this, (samples["the argument of Prisma's _executeRequest"] = request));

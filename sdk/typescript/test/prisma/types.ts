@@ -15,6 +15,16 @@ participant("lines", fromPrisma(prisma, adapter), { url: "" }).action("first", z
   undo: (_db, _payload, line) => line satisfies { serial: number | bigint; weight: string },
 });
 
+const charge = z.object({ order: z.string(), cents: z.int() });
+participant("payments", fromPrisma(prisma, adapter), { url: "" })
+  .operation("note", charge, firstLine, { params: { cents: "integer?", tags: "string[]?" } })
+  .action("book", charge, firstLine, { undo: (_db, { cents }) => cents satisfies number })
+  .externalAction("charge", charge, ({ cents }) => cents, {
+    undoSchema: charge.pick({ order: true }),
+    // @ts-expect-error -- the undo gets only what its own schema names
+    undo: ({ order, cents }, result) => [order satisfies string, result satisfies number, cents],
+  });
+
 const extended = prisma.$extends({
   result: { order: { free: { needs: { price: true }, compute: ({ price }) => price === 0 } } },
 });

@@ -1,7 +1,7 @@
 // The program for `assent conformance participant`.
 import assert from "node:assert/strict";
 import { createServer } from "node:http";
-import { participant, Refusal } from "@assent-tx/sdk";
+import { Declined, participant, Refusal } from "@assent-tx/sdk";
 import { z } from "zod";
 import { database, insert, operations, perform, pool } from "./effects.js";
 
@@ -30,11 +30,36 @@ service.externalAction(
   },
 );
 
+const bill = z.object({
+  marker: z.string(),
+  amount: z.int(),
+  address: z.object({ city: z.string() }).optional(),
+  lines: z.array(z.object({ sku: z.string() })).optional(),
+  prices: z.record(z.string(), z.object({ cents: z.int() })).optional(),
+  notes: z.looseObject({ text: z.string().optional() }).optional(),
+});
+const undoSchema = z.object({ marker: z.string() });
+const addBill = async (db, { marker }) => void (await insert(db, marker, 1));
+service.operation("bill", bill, addBill);
+service.action("bill", bill, addBill, { timeoutMs: 7000, undoSchema, undo: (db, { marker }) => insert(db, marker, -1) });
+service.externalAction(
+  "pay",
+  bill,
+  ({ marker, amount }) => {
+    if (amount < 0) throw new Declined("the card was declined", { code: "card_declined" });
+    if (amount === 0) throw new Refusal("nothing to pay");
+    return { marker };
+  },
+  { undoSchema, undo() {} },
+);
+
 createServer(async (request, response) => {
   if (request.url.startsWith("/assent/")) return service.node(request, response);
   if (request.url === "/features")
     return response.end(
-      JSON.stringify({ features: ["forget", "incarnations", "one_cluster", "external", "shared_pool", "codes", "positions"] }),
+      JSON.stringify({
+        features: ["forget", "incarnations", "one_cluster", "external", "shared_pool", "codes", "positions", "contracts"],
+      }),
     );
   if (request.url === "/block") {
     await pool.query("DO $$ BEGIN LOCK TABLE conformance_effect IN SHARE MODE; END $$");

@@ -1,0 +1,165 @@
+// A handler's schema is its contract. This file decodes a payload, and says why it does not fit. See shape.ts for how unknown
+// fields are found, and protocol.ts for what the coordinator is told.
+import { Refusal } from "./errors.js";
+import { isObject } from "./json.js";
+import { Shape } from "./shape.js";
+
+const MAX_NAMED_FIELDS = 5;
+const MAX_TOKEN_CHARACTERS = 120;
+
+/**
+ * A validator that follows Standard Schema, such as one from Zod, Valibot or ArkType. The fields that it would drop are noticed
+ * only if it also follows Standard JSON Schema.
+ */
+export interface Schema<Output> {
+  readonly "~standard": {
+    readonly validate: (value: unknown) => Validation<Output> | Promise<Validation<Output>>;
+  };
+}
+
+type Validation<Output> =
+  | { readonly value: Output; readonly issues?: undefined }
+  | {
+      readonly issues: readonly {
+        readonly message: string;
+        readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined;
+      }[];
+    };
+
+type Issues = NonNullable<Validation<unknown>["issues"]>;
+
+/** A payload that its schema cannot decode, or that has fields which the schema would drop. */
+export class Misfit extends Refusal {
+  /** The paths of those fields. It is empty if the payload cannot be decoded. */
+  readonly unknown: readonly string[];
+  /** A text for operators. Unlike the message, which may be a validator's, it never quotes a value. */
+  readonly summary: string;
+
+  constructor(summary: string, { unknown = [], message = summary }: { unknown?: readonly string[]; message?: string } = {}) {
+    super(message, unknown.length > 0 ? { code: "UNKNOWN_FIELD" } : {});
+    this.unknown = unknown;
+    this.summary = summary;
+  }
+}
+
+/** A payload that has passed through its schema. */
+export interface Decoded {
+  /** Returns the handler's input. It throws if the schema has rejected the payload, or has itself thrown. */
+  input(): unknown;
+  misfit?: Misfit;
+  /** Whether the schema would have noticed any further field at the payload's top level. */
+  isChecked?: boolean;
+}
+
+export const undecodable = (misfit: Misfit): Decoded => ({ ...failing(misfit), misfit });
+
+function failing(error: unknown): Decoded {
+  return {
+    input() {
+      throw error;
+    },
+  };
+}
+
+export class Contract {
+  readonly #name: string;
+  readonly #schema: Schema<unknown>;
+  readonly #params: readonly string[];
+  #compiled: { shape: Shape | undefined } | undefined;
+
+  /** `name` is the handler's, as texts show it. Its `params` are known fields, even if only its locks use them. */
+  constructor(name: string, schema: Schema<unknown>, params: readonly string[] = []) {
+    this.#params = params;
+    this.#name = name;
+    this.#schema = schema;
+  }
+
+  /** It is compiled at its first use, because a lazy schema may refer to one that is defined after the handler. */
+  get #shape(): Shape | undefined {
+    return (this.#compiled ??= { shape: Shape.of(this.#schema["~standard"]) }).shape;
+  }
+
+  get findsUnknownFields(): boolean {
+    return this.#shape !== undefined;
+  }
+
+  /** Decodes a payload, and looks for unknown fields. */
+  async judge(payload: unknown): Promise<Decoded> {
+    return this.#decoded(payload, await this.#validate(payload));
+  }
+
+  /** Like `judge`, but `op` only selects the operation, unless the schema names it. An open schema gets it if it can take it. */
+  async judgeOperation(payload: unknown): Promise<Decoded> {
+    const shape = this.#shape;
+    if (!isObject(payload) || !Object.hasOwn(payload, "op") || shape?.names("op")) return this.judge(payload);
+    const { op: _op, ...rest } = payload;
+    if (shape?.dropsOrForbidsOthers) return this.judge(rest);
+    const whole = await this.#validate(payload);
+    if (!("issues" in whole && whole.issues)) return this.#decoded(rest, whole);
+    const retried = await this.#validate(rest);
+    const isWorse = "issues" in retried && retried.issues && retried.issues.length > whole.issues.length;
+    return this.#decoded(rest, isWorse ? whole : retried);
+  }
+
+  /** Decodes a payload, whatever other fields it has. */
+  async decode(payload: unknown): Promise<Decoded> {
+    const result = await this.#validate(payload);
+    if ("thrown" in result) return failing(result.thrown);
+    return result.issues ? undecodable(this.#rejection(result.issues)) : { input: () => result.value };
+  }
+
+  /** Looks for unknown fields, even in a payload that the schema rejects. */
+  async findUnknown(payload: unknown): Promise<Misfit | undefined> {
+    const result = await this.#validate(payload);
+    return this.#ignorance(this.#shape?.examine(payload, "value" in result ? result.value : undefined).unknown);
+  }
+
+  /** An error waits for `input`, because a duplicate call needs no payload. */
+  async #validate(payload: unknown): Promise<Validation<unknown> | { thrown: unknown }> {
+    try {
+      return await this.#schema["~standard"].validate(payload);
+    } catch (thrown) {
+      return { thrown };
+    }
+  }
+
+  #decoded(payload: unknown, result: Validation<unknown> | { thrown: unknown }): Decoded {
+    if ("thrown" in result) return { ...failing(result.thrown), isChecked: this.#shape?.isClosed };
+    if (result.issues) return { ...undecodable(this.#rejection(result.issues)), isChecked: this.#shape?.isClosed };
+    const findings = this.#shape?.examine(payload, result.value);
+    return { input: () => result.value, misfit: this.#ignorance(findings?.unknown), isChecked: findings?.isChecked };
+  }
+
+  #ignorance(paths: Set<string> | undefined): Misfit | undefined {
+    if (!paths?.size) return undefined;
+    const unknown = [...paths].filter((path) => !this.#params.includes(path));
+    if (unknown.length === 0) return undefined;
+    const remedy = "deploy a version that does, or open its schema, as with z.looseObject";
+    return new Misfit(`invalid payload: ${this.#name} does not know ${quote(unknown)}: ${remedy}`, { unknown });
+  }
+
+  #rejection(issues: Issues): Misfit {
+    const problems = issues.slice(0, MAX_NAMED_FIELDS).map(({ path = [], message }) => ({
+      keys: Array.from(path, (segment) => (typeof segment === "object" ? segment.key : segment)),
+      message,
+    }));
+    const details = problems.map(({ keys, message }) =>
+      keys.length > 0 ? `${keys.map(String).join(".")}: ${message}` : message,
+    );
+    // Without a shape, a deeper key may be that of a map.
+    const paths = new Set(problems.map(({ keys }) => this.#shape?.pathOf(keys) ?? String(keys[0] ?? "")).filter(Boolean));
+    const summary = `invalid payload: ${this.#name} cannot decode ${quote([...paths]) || "it"}: deploy a version whose schema accepts it`;
+    return new Misfit(summary, { message: `invalid payload: ${details.join("; ")}` });
+  }
+}
+
+function quote(paths: readonly string[]): string {
+  const names = paths.slice(0, MAX_NAMED_FIELDS).map((path) => `'${path.slice(0, MAX_TOKEN_CHARACTERS).toWellFormed()}'`);
+  return names.join(", ");
+}
+
+/** Returns the fields' paths in the form that headers and `unknown_fields` have. */
+export function tokensOf(paths: readonly string[]): string[] {
+  const escape = (text: string): string => Buffer.from(text).toString("hex").toUpperCase().replaceAll(/../g, "%$&");
+  return [...new Set(paths.map((path) => path.replaceAll(/[^\w.[\]*-]+/gu, escape).slice(0, MAX_TOKEN_CHARACTERS)))];
+}
