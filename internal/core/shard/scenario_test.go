@@ -43,7 +43,7 @@ const epochMs = 1_750_000_000_000
 //	                              down (no instance is reachable), done, refused;
 //	                              prepare: to its last prepare, regardless of later calls
 //	       [timeout] [retry-after=MS] [retryable] [code] [definite] [resent] [unusable] [secret] [large] [huge]
-//	       [took=MS] [cause=CAUSE]
+//	       [took=MS] [cause=CAUSE] [checked]
 //	retry tN BRANCH               release
 //	after MS                      time passes, then a Tick
 //	wake                          time passes until the Tick that is due
@@ -398,7 +398,7 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) {
 		}
 		ev.Undelivered, ev.TimedOut = arg(2) == "unreached", d.HasArg("timeout")
 		ev.Definite, ev.Resent, ev.Unusable, ev.Retryable = d.HasArg("definite"), d.HasArg("resent"), d.HasArg("unusable"), d.HasArg("retryable")
-		ev.StillOpen, ev.Unreachable = d.HasArg("open"), arg(2) == "down"
+		ev.StillOpen, ev.Unreachable, ev.Checked = d.HasArg("open"), arg(2) == "down", d.HasArg("checked")
 		if d.HasArg("code") {
 			ev.Code = "sold_out"
 		}

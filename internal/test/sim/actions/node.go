@@ -37,8 +37,15 @@ func (n *node) config() shard.Config {
 	c := shard.DefaultConfig()
 	c.Node, c.Cluster, c.Incarnation = string(rune('p'+n.index)), [16]byte{1}, 1
 	c.MaxPreparedUs, c.RetentionMs, c.HashCheckIntervalUs, c.ForgetCheckIntervalUs = n.w.opt.PreparedUs, 1000, 0, 5*second
+	c.Actions = actionTimeouts(int64(n.index) * n.w.opt.PreparedUs) // the first node's actions have none
 	return c
 }
+
+// actionTimeouts gives every action the same timeout.
+type actionTimeouts int64
+
+// ActionTimeoutUs implements shard.ActionTimeouts.
+func (us actionTimeouts) ActionTimeoutUs(string, string) int64 { return int64(us) }
 
 func (w *world) time() shard.Time {
 	return shard.Time{MonoUs: 1 + w.NowUs(), WallMs: uint64(sim.StartMs + w.NowUs()/1000)}
