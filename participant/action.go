@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/outcome"
 	"github.com/assent-tx/assent/participant/internal/backend"
@@ -24,7 +25,8 @@ import (
 //	   │ └── do: No ──► refused                   │
 //	   └────────── undo: the tombstone ───────────┘
 //
-// ctx carries the id of the action's transaction; see TransactionFromContext.
+// ctx carries the id of the action's transaction; see TransactionFromContext. Prefer to set the functions with WithDo,
+// WithUndo and WithValidate, which decode the payload, and never drop one of its fields.
 type Action struct {
 	// Do performs the action. The result, a JSON value or nil, is passed to the client and to Undo.
 	//
@@ -49,6 +51,11 @@ type Action struct {
 	Params map[string]string
 	Locks  []LockTemplate
 
+	// Timeout bounds each attempt of Do and Undo, and extends the default timeout of a transaction that may undo the
+	// action. The default is the coordinator's prepare timeout.
+	Timeout time.Duration
+
+	types    payloadTypes
 	marked   bool            // the action is the check for Mark; see Marked
 	external *ExternalAction // takes the place of Do and Undo
 }
@@ -70,6 +77,8 @@ func checkActions(actions map[string]Action) error {
 				"use 1 to 63 characters from a-z, 0-9, '.', '_' and '-', starting with a letter or digit", protocol.Clip(name, 64))
 		case a.Do == nil && !a.marked && a.external == nil:
 			return fmt.Errorf("Config.Actions: %s has no Do", name)
+		case a.Timeout < 0:
+			return fmt.Errorf("Config.Actions: %s has a negative Timeout", name)
 		case !a.hasUndo() && len(a.Params)+len(a.Locks) > 0:
 			return fmt.Errorf("Config.Actions: %s has Params or Locks but no Undo: it runs after the commit, when no locks are held", name)
 		}
@@ -132,6 +141,9 @@ func (p *Participant) undo(ctx context.Context, c *Call) error {
 		step, err = a.Enter(ctx, tx, call)
 		if err != nil || !step.Work {
 			return true, err
+		}
+		if err := c.blocked(); err != nil {
+			return false, err
 		}
 		result := json.RawMessage("null")
 		if len(step.Results) > 0 {

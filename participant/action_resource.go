@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"time"
 )
 
 // ActionResource performs actions. A Resource that also implements it serves them next to its prepared
@@ -39,6 +40,8 @@ type ActionInfo struct {
 
 	check    bool // the action is the check for Mark, whose refusal is always stored
 	external bool // the action stores nothing, so it has neither a tombstone nor a final refusal
+
+	timeout time.Duration // of a do or an undo, or 0
 }
 
 // Supports reports whether the action accepts calls of the given phase.
@@ -105,30 +108,38 @@ func (p *Participant) actionResource() ActionResource {
 	}
 	infos := make(map[string]ActionInfo, len(p.cfg.Actions))
 	for name, a := range p.cfg.Actions { // in any order: the result is a map
-		infos[name] = ActionInfo{Undo: a.hasUndo(), Validate: a.Validate != nil, check: a.marked, external: a.external != nil}
+		infos[name] = ActionInfo{
+			Undo: a.hasUndo(), Validate: a.Validate != nil, check: a.marked, external: a.external != nil, timeout: a.Timeout,
+		}
 	}
 	return &sqlActions{p: p, infos: infos}
 }
 
 var errUnknownAction = errors.New("the service has no such action, or the action does not support this phase")
 
-// resolve returns a copy of c that refers to its action's definition.
-func (s *sqlActions) resolve(c *Call) (*Call, error) {
+// resolve returns a copy of c that refers to its action's definition and has its judgment, and the context for its
+// handler. It returns an error if the call is declined.
+func (s *sqlActions) resolve(ctx context.Context, c *Call) (context.Context, *Call, error) {
 	action, ok := s.p.cfg.Actions[c.Action]
 	if !ok || !s.infos[c.Action].Supports(c.Phase) || len(c.Operations) != 1 {
-		return nil, errUnknownAction
+		return ctx, nil, errUnknownAction
 	}
 	resolved := *c
 	resolved.action = &action
 	// An action is recorded like a branch with one operation that commits in one phase.
 	resolved.OnePhase, resolved.Count, resolved.Digest = true, 1, Digest(c.Operations)
-	return &resolved, nil
+	resolved.judgment = action.judge(c.Action, c.Phase, c.misfitPolicy, c.Operations[0])
+	if c.fields != nil {
+		*c.fields = fieldReport{checked: c.misfitPolicy.checksFields() && action.types.work.Closed(), dropped: resolved.judgment.dropped}
+	}
+	ctx, err := s.p.admitJudged(ctx, &resolved)
+	return ctx, &resolved, err
 }
 
 func (s *sqlActions) Actions() map[string]ActionInfo { return s.infos }
 
 func (s *sqlActions) Do(ctx context.Context, c *Call) (json.RawMessage, error) {
-	c, err := s.resolve(c)
+	ctx, c, err := s.resolve(ctx, c)
 	if err != nil {
 		return nil, err
 	}
@@ -156,7 +167,7 @@ func notRefusal(err error) error {
 }
 
 func (s *sqlActions) Undo(ctx context.Context, c *Call) error {
-	c, err := s.resolve(c)
+	ctx, c, err := s.resolve(ctx, c)
 	if err != nil {
 		return err
 	}
@@ -169,11 +180,14 @@ func (s *sqlActions) Undo(ctx context.Context, c *Call) error {
 }
 
 func (s *sqlActions) Validate(ctx context.Context, c *Call) error {
-	c, err := s.resolve(c)
+	ctx, c, err := s.resolve(ctx, c)
 	if err != nil {
 		return err
 	}
 	if err := s.p.checkIdentity(c); err != nil {
+		return err
+	}
+	if err := c.blocked(); err != nil {
 		return err
 	}
 	if ctx, err = ContextWithTransaction(ctx, c.Transaction); err != nil {

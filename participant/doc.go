@@ -79,6 +79,32 @@
 // maintains the outcome rows around that work. NewHandler is the HTTP binding for any Resource,
 // including participants that store their outcomes elsewhere.
 //
+// # Typed handlers
+//
+// The methods WithPrepare, WithDo, WithUndo and their like set a function that takes a decoded payload:
+//
+//	type Booking struct {
+//		Room   string `json:"room"`
+//		Nights int    `json:"nights"`
+//		Note   string `json:"note,omitzero"`
+//	}
+//
+//	"book": participant.Action{Locks: []participant.LockTemplate{{Key: "room/{room}"}}}.WithDo(book).WithUndo(cancel),
+//
+// The type is the handler's contract. An instance declines a payload that does not fit, so that the coordinator can try
+// another version. If none takes it, an operation or an undoable action is refused, and an undo waits. Payloads are decoded
+// as by encoding/json, with these additions at every depth:
+//
+//   - A field is required, unless it is a pointer or has the option omitzero or omitempty. A null counts as absent, except
+//     for a type whose zero value is encoded as null, such as a slice.
+//   - A field that the type lacks is unknown, unless it is null or is an operation's "op". Only a message runs without an
+//     unknown field, and the coordinator reports that.
+//   - A type takes any field if it is a map, an interface or a json.RawMessage, has its own unmarshaler, or collects the
+//     other fields in a map with the tag `json:",embed"`. So does a function that is set without those methods.
+//
+// The type of Do determines which fields of an undo are unknown. The undo's own types only have to decode the payload and
+// the result. CheckPending finds the pending work that a new version could not take.
+//
 // # Source layout
 //
 // This package has the public types, and runs the service's work. Assent's internal/protocol/outcome decides each transition.
@@ -87,7 +113,8 @@
 // The mechanics are in packages under internal, which never import this one:
 //
 //	serve                     HTTP authentication, bodies and batches
-//	registry                  requests to the coordinator's registry
+//	payload                   decodes payloads, and finds unknown and missing fields
+//	registry                  requests to the coordinator: registrations and pending work
 //	fence                     identities, clusters, incarnations and watermarks
 //	diagnose                  errors that are safe to show
 //	localtx                   local transactions and their retries

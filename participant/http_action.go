@@ -36,20 +36,19 @@ func phaseAt(route string) Phase {
 	return Phase(route)
 }
 
-// servesAction reports whether the resource has the named action, and the action has the route.
-func (h *binding) servesAction(name, route string) bool {
+// servedAction returns the named action, if the resource has it and the action has the route.
+func (h *binding) servedAction(name, route string) (info ActionInfo, served bool) {
 	if h.actions == nil {
-		return false
+		return info, false
 	}
 	info, ok := h.actions.Actions()[name]
-	return ok && info.Supports(phaseAt(route)) && (route != runRoute || info.Runs)
+	return info, ok && info.Supports(phaseAt(route)) && (route != runRoute || info.Runs)
 }
 
-// serveAction handles a call for which servesAction holds.
-func (h *binding) serveAction(ctx context.Context, w http.ResponseWriter, r *http.Request, route string) {
+// serveAction handles a call for which servedAction has returned info.
+func (h *binding) serveAction(ctx context.Context, w http.ResponseWriter, r *http.Request, route string, info ActionInfo) {
 	phase, inRuns := phaseAt(route), route == runRoute
 	name := actionNameIn(r.URL.Path)
-	info := h.actions.Actions()[name]
 	body := h.readBody(w, r)
 	republish := r.Header.Get("Assent-When") == "after_expiry"
 	afterCommit := republish || r.Header.Get("Assent-When") == "after_commit"
@@ -69,6 +68,7 @@ func (h *binding) serveAction(ctx context.Context, w http.ResponseWriter, r *htt
 		return
 	}
 	c.Action, c.AfterCommit, c.Republish = name, afterCommit, republish
+	c.misfitPolicy = misfitPolicyIn(r.Header)
 	if inRuns {
 		c.InRuns, c.After = true, r.Header.Get("Assent-After")
 	}
@@ -79,7 +79,11 @@ func (h *binding) serveAction(ctx context.Context, w http.ResponseWriter, r *htt
 	case PhaseValidate:
 		err = h.actions.Validate(ctx, c)
 	default:
-		result, err = h.actions.Do(ctx, c)
+		var fields fieldReport
+		c.fields = &fields
+		if result, err = h.actions.Do(ctx, c); err == nil {
+			fields.addTo(w.Header())
+		}
 	}
 	var no *refusalError
 	switch {
@@ -90,7 +94,7 @@ func (h *binding) serveAction(ctx context.Context, w http.ResponseWriter, r *htt
 			Refused bool   `json:"refused,omitempty"`
 			Reason  string `json:"reason"`
 			Code    string `json:"code,omitempty"`
-		}{info.RefusalIsFinal(c), no.reason, no.code})
+		}{info.RefusalIsFinal(c) || info.external && isStoredDecline(c, err), no.reason, no.code})
 	default:
 		h.writeError(w, string(phase), c, err)
 	}

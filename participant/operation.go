@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/assent-tx/assent/participant/internal/payload"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 )
 
@@ -18,10 +19,12 @@ import (
 // name any.
 //
 // The functions follow the rules of Handler. A branch may contain several operations, which share one
-// local transaction and one vote.
+// local transaction and one vote. Prefer to set them with WithPrepare, WithCommit and WithRollback, which decode the
+// payload, and never drop one of its fields.
 type Operation struct {
 	// Params maps the name of each parameter, a top-level field of the payload, to its type; see Declaration. The
-	// coordinator rejects a payload in which a parameter is missing or has another type.
+	// coordinator rejects a payload in which a parameter is missing or has another type. WithPrepare adds the
+	// parameters that Locks use.
 	Params map[string]string
 	// Locks must cover everything that the operation reads or writes. An operation without Locks locks the
 	// whole service.
@@ -38,6 +41,8 @@ type Operation struct {
 	// order and rolled back in reverse order. Both are required, except that they must be nil if ReadOnly
 	// is set, or with PostgreSQLPrepared and MySQLPrepared.
 	Commit, Rollback func(ctx context.Context, tx *sql.Tx, r Request) error
+
+	types payloadTypes
 }
 
 // Request is one operation of a branch. Transaction, Branch and Index together identify it, and are the
@@ -50,7 +55,8 @@ type Request struct {
 	Payload     json.RawMessage // exactly as received, including "op"
 }
 
-// Decode unmarshals the payload into v. Prepare can return its error to refuse the operation.
+// Decode unmarshals the payload into v. Prepare can return its error to refuse the operation. Unlike a typed
+// handler, Decode drops unknown fields, and leaves missing ones zero.
 func (r Request) Decode(v any) error {
 	if err := json.Unmarshal(r.Payload, v); err != nil {
 		return No("invalid payload: " + err.Error())
@@ -114,17 +120,23 @@ func (d dispatcher) declarations() map[string]Declaration {
 // find returns the operation that a payload of the branch names.
 func (d dispatcher) find(b Branch, index int) (Operation, Request, error) {
 	r := Request{Transaction: b.Transaction, Branch: b.Number, Index: index, Token: b.Token, Payload: b.Operations[index]}
-	// Decode into a map. A struct field would also match the key "Op", for which the coordinator derives no locks.
-	var fields map[string]json.RawMessage
-	var name string
-	problem := `the payload must be an object whose "op" names an operation`
-	if json.Unmarshal(r.Payload, &fields) == nil && json.Unmarshal(fields["op"], &name) == nil {
+	_, op, problem := d.lookUp(r.Payload)
+	if problem != "" {
+		return op, r, No(problem)
+	}
+	return op, r, nil
+}
+
+// lookUp returns the operation that a payload names, or else the problem.
+func (d dispatcher) lookUp(text json.RawMessage) (name string, op Operation, problem string) {
+	problem = `the payload must be an object whose "op" names an operation`
+	if name, named := payload.Op(text); named {
 		if op, ok := d.operations[name]; ok {
-			return op, r, nil
+			return name, op, ""
 		}
 		problem = fmt.Sprintf("unknown operation %q", protocol.Clip(name, 64))
 	}
-	return Operation{}, r, No(problem + "; the service has: " + strings.Join(slices.Sorted(maps.Keys(d.operations)), ", "))
+	return "", op, problem + "; the service has: " + strings.Join(slices.Sorted(maps.Keys(d.operations)), ", ")
 }
 
 // Prepare implements Handler and Preparer.

@@ -211,6 +211,9 @@ func RegistrationFor(resource Resource, baseURL string) Registration {
 			if info.Validate {
 				endpoints.Validate = prefix + "/validate"
 			}
+			if info.timeout > 0 {
+				endpoints.Timeout = info.timeout.String()
+			}
 			if info.Runs {
 				endpoints.Run = prefix + "/" + runRoute
 			}

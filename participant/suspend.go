@@ -143,6 +143,9 @@ func (p *Participant) replay(ctx context.Context, c *Call, b *openBranch) error 
 func (p *Participant) executeOne(ctx context.Context, c *Call, b *openBranch, operations []json.RawMessage) (json.RawMessage, error) {
 	branch := c.branch(operations)
 	branch.OnePhase, branch.Executed = false, len(operations)-1
+	if err := c.blocked(); err != nil && c.judgment.position == branch.Executed {
+		return nil, err
+	}
 	var result json.RawMessage
 	err := p.branches.RunWork(ctx, b.tx.SQL, func() (err error) {
 		result, err = p.executor.Execute(ctx, b.tx.SQL, branch)

@@ -3,5 +3,5 @@
 //
 //	Put (within Retry) ──► Instance.Renew or Get, repeatedly ──► Instance.Deregister
 //
-// Start with service.go.
+// Start with service.go. pending.go lists the unfinished actions of a service.
 package registry

@@ -1,0 +1,123 @@
+package registry
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"iter"
+	"net/http"
+	"net/url"
+
+	"github.com/assent-tx/assent/discovery"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// PendingAction is a message that has not been delivered, or an action that may still be undone.
+type PendingAction struct {
+	Branch    string // TRANSACTION/BRANCH
+	Action    string
+	IsMessage bool
+	Payload   json.RawMessage
+	Result    json.RawMessage // nil if the coordinator has none
+}
+
+// pendingStates are in the order in which transactions pass through them, so that one that moves on is not missed.
+var pendingStates = []wire.ListState{wire.ListActive, wire.ListPreparing, wire.ListInDoubt, wire.ListOutbox}
+
+// PendingActions yields each pending action of a service once. It stops after an error.
+func PendingActions(ctx context.Context, nodes *discovery.Nodes, service string) iter.Seq2[PendingAction, error] {
+	return func(yield func(PendingAction, error) bool) {
+		ids, err := unfinishedTransactions(ctx, nodes, service)
+		for i := 0; err == nil && i < len(ids); i++ {
+			var actions []PendingAction
+			actions, err = pendingIn(ctx, nodes, service, ids[i])
+			for _, a := range actions {
+				if !yield(a, nil) {
+					return
+				}
+			}
+		}
+		if err != nil {
+			yield(PendingAction{}, err)
+		}
+	}
+}
+
+func unfinishedTransactions(ctx context.Context, nodes *discovery.Nodes, service string) (ids []string, err error) {
+	listed := make(map[string]bool)
+	for _, state := range pendingStates {
+		query := url.Values{"service": {service}, "state": {string(state)}, "page_size": {"1000"}}
+		for more := true; more; {
+			var page struct {
+				Transactions []struct{ ID string }
+				Next         string `json:"next_page_token"`
+			}
+			if err := get(ctx, nodes, "/v1/transactions?"+query.Encode(), &page); err != nil {
+				return nil, err
+			}
+			for _, t := range page.Transactions {
+				if !listed[t.ID] {
+					listed[t.ID], ids = true, append(ids, t.ID)
+				}
+			}
+			query.Set("page_token", page.Next)
+			more = page.Next != ""
+		}
+	}
+	return ids, nil
+}
+
+func pendingIn(ctx context.Context, nodes *discovery.Nodes, service, id string) (actions []PendingAction, err error) {
+	var t struct {
+		State    wire.TxnState
+		Branches []struct {
+			ID, Service, Action, When string
+			State                     wire.BranchState
+			Payloads                  []json.RawMessage
+			Result                    json.RawMessage
+			Omitted                   bool `json:"results_omitted"`
+		}
+	}
+	if err := get(ctx, nodes, "/v1/transactions/"+url.PathEscape(id), &t); err != nil {
+		if isForgotten(err) {
+			return nil, nil
+		}
+		return nil, err
+	}
+	committed := t.State == wire.TxnCommitting || t.State == wire.TxnCommitted
+	for _, b := range t.Branches {
+		isMessage := b.When == "after_commit"
+		mayBeUndone := b.When == "before_commit" && !committed
+		switch {
+		case b.Service != service, !mayBeUndone && (!isMessage || b.State == wire.BranchDone), hasEnded(b.State):
+		case len(b.Payloads) > 0:
+			actions = append(actions, PendingAction{id + "/" + b.ID, b.Action, isMessage, b.Payloads[0], b.Result})
+		case b.Omitted:
+			return nil, fmt.Errorf("the coordinator does not show the payload of %s/%s: use a token with the role read-data", id, b.ID)
+		}
+	}
+	return actions, nil
+}
+
+// hasEnded reports whether an action in this state gets no further calls, whatever the decision is.
+func hasEnded(s wire.BranchState) bool {
+	return s == wire.BranchUndone || s == wire.BranchRefused || s == wire.BranchDropped || s == wire.BranchNotContacted
+}
+
+// isForgotten reports whether a listed transaction has ended and is gone.
+func isForgotten(err error) bool {
+	refused, ok := errors.AsType[*discovery.RefusedError](err)
+	return ok && (refused.Reason == discovery.ReasonNotFound || refused.Reason == discovery.ReasonIDExpired)
+}
+
+func get(ctx context.Context, nodes *discovery.Nodes, path string, body any) error {
+	response, err := nodes.Do(ctx, &discovery.Request{Method: http.MethodGet, Path: path})
+	if err != nil {
+		return err
+	}
+	if response.Status != http.StatusOK {
+		return response.Refusal()
+	}
+	return json.Unmarshal(response.Body, body)
+}
