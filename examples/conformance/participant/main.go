@@ -19,7 +19,6 @@ import (
 
 	_ "github.com/jackc/pgx/v5/stdlib"
 
-	"github.com/assent-tx/assent/discovery"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -43,23 +42,18 @@ func serve(ctx context.Context) error {
 	db.SetMaxIdleConns(10)
 	p, err := participant.New(ctx, participant.Config{ // reads ASSENT_SERVICE_KEY_FILE
 		Service: service, DB: db, Dialect: participant.PostgreSQLPrepared(), Isolation: sql.LevelReadCommitted,
-		Operations: operations(), Actions: map[string]participant.Action{"add": action()},
-		ExternalActions: map[string]participant.ExternalAction{"charge": charge()},
+		Operations: operations(), Actions: map[string]participant.Action{"add": action(), "bill": billAction()},
+		ExternalActions: map[string]participant.ExternalAction{"charge": charge(), "pay": payAction()},
 	})
 	if err != nil {
 		return err
 	}
 	defer p.Close()
-	nodes, err := discovery.New(discovery.Config{}) // reads ASSENT_URL
-	if err != nil {
-		return err
-	}
-	defer nodes.Close()
 
 	mux := http.NewServeMux()
 	mux.Handle("/assent/", p.Handler())
 	mux.HandleFunc("GET /features", func(w http.ResponseWriter, _ *http.Request) {
-		fmt.Fprint(w, `{"features":["forget","incarnations","one_cluster","external","shared_pool","codes","positions"]}`)
+		fmt.Fprint(w, `{"features":["forget","incarnations","one_cluster","external","shared_pool","codes","positions","contracts"]}`)
 	})
 	mux.HandleFunc("GET /block", func(w http.ResponseWriter, r *http.Request) {
 		if _, err := db.ExecContext(r.Context(), `DO $$ BEGIN LOCK TABLE conformance_effect IN SHARE MODE; END $$`); err != nil {
@@ -78,12 +72,7 @@ func serve(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	stopped := make(chan error, 2)
-	go func() { stopped <- (&http.Server{Handler: mux, ReadHeaderTimeout: time.Minute}).Serve(l) }()
-	go func() {
-		stopped <- participant.KeepRegistered(ctx, nodes, service, p.Registration("http://"+l.Addr().String()+"/assent"), 0, nil)
-	}()
-	return <-stopped
+	return p.Serve(ctx, l, participant.ServeConfig{Handler: mux}) // reads ASSENT_URL
 }
 
 const (
@@ -91,6 +80,7 @@ const (
 	insertEffect = `INSERT INTO conformance_effect (marker, amount) VALUES ($1, $2)`
 )
 
+// payload is for the raw handlers, which accept other fields. bill.go has the typed handlers.
 type payload struct {
 	Op, Marker string
 	Ms         int
@@ -139,7 +129,7 @@ func perform(ctx context.Context, tx *sql.Tx, raw json.RawMessage) (json.RawMess
 
 func operations() map[string]participant.Operation {
 	params, locks := map[string]string{"marker": "string"}, []participant.LockTemplate{{Key: "effects/{marker}"}}
-	ops := map[string]participant.Operation{"read": {
+	ops := map[string]participant.Operation{"bill": billOperation(), "read": {
 		Params: params, Locks: locks, ReadOnly: true,
 		Prepare: func(ctx context.Context, tx *sql.Tx, r participant.Request) (json.RawMessage, error) {
 			p, err := decode(r.Payload)
