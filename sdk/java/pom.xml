@@ -31,6 +31,7 @@
     <jackson3.version>3.3.1</jackson3.version>
     <mybatis.version>3.6.0</mybatis.version>
     <mybatis-spring.version>4.1.0</mybatis-spring.version>
+    <uncompilable-tests>none</uncompilable-tests>
     <maven.compiler.release>25</maven.compiler.release>
     <maven.compiler.parameters>true</maven.compiler.parameters>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
@@ -131,6 +132,7 @@
         <jackson3.version>3.0.4</jackson3.version>
         <mybatis.version>3.5.19</mybatis.version>
         <mybatis-spring.version>3.0.6</mybatis-spring.version>
+        <uncompilable-tests>**/Jackson3*Test.java</uncompilable-tests>
       </properties>
     </profile>
     <profile>

@@ -131,6 +131,7 @@
         <configuration>
           <testExcludes>
             <testExclude>${excluded-tests}</testExclude>
+            <testExclude>${uncompilable-tests}</testExclude>
           </testExcludes>
         </configuration>
       </plugin>

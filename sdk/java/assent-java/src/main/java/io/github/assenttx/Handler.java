@@ -7,37 +7,33 @@ import java.util.ArrayList;
 import java.util.Collection;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.TreeMap;
 import java.util.regex.Pattern;
+import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 
-/** A registered operation, action, undo or validation, with the type of its payload. */
-record Handler<P>(Type payloadType, Participant.ResultHandler<P> code, List<Lock> locks, boolean external,
+/**
+ * A registered operation, action or undo, with the type of its payload.
+ *
+ * @param lockFields the fields that the locks use. The type may lack them, and yet they are not unknown.
+ */
+record Handler<P>(Type payloadType, Participant.ResultHandler<P> code, List<Lock> locks, Set<String> lockFields, boolean external,
     Database.@Nullable Isolation isolation) {
   private static final Pattern PLACEHOLDER = Pattern.compile("\\{([^{}:]+)(?::([^{}]+))?}");
 
   Handler(Type payloadType, Participant.ResultHandler<P> code, List<Lock> locks, boolean external) {
-    this(payloadType, code, locks, external, null);
+    this(payloadType, code, locks, locks.stream().flatMap(lock -> PLACEHOLDER.matcher(lock.key()).results()).map(found -> found.group(1))
+        .collect(Collectors.toUnmodifiableSet()), external, null);
   }
 
   Handler<P> withIsolation(Database.Isolation level) {
-    return new Handler<>(payloadType, code, locks, external, level);
+    return new Handler<>(payloadType, code, locks, lockFields, external, level);
   }
 
-  Json run(Call call, Json payload, Payloads payloads) throws Exception {
-    return payloads.encode(code.handle(call, decode(payload, payloadType, payloads)));
-  }
-
-  static <P> P decode(Json payload, Type type, Payloads payloads) {
-    try {
-      P decoded = payloads.decode(payload, type);
-      if (decoded == null) {
-        throw new Refusal("invalid payload: null");
-      }
-      return decoded;
-    } catch (IllegalArgumentException e) {
-      throw new Refusal("invalid payload: " + e.getMessage());
-    }
+  @SuppressWarnings("unchecked")
+  Json run(Call call, Fit payload, Payloads payloads) throws Exception {
+    return payloads.encode(code.handle(call, (P) payload.require()));
   }
 
   /** Returns the members {@code params} and {@code locks} of a registration, or none if no locks are declared. */

@@ -1,6 +1,7 @@
 package io.github.assenttx;
 
 import java.security.SecureRandom;
+import java.time.Duration;
 import java.util.Set;
 import java.util.UUID;
 import java.util.concurrent.ThreadLocalRandom;
@@ -29,6 +30,11 @@ final class Ids {
     }
     offsetMillis = Long.parseLong(time) - System.currentTimeMillis();
     return true;
+  }
+
+  /** Returns the age of a valid id. */
+  static Duration age(String id) {
+    return Duration.ofMillis(System.currentTimeMillis() - (UUID.fromString(id).getMostSignificantBits() >>> 16));
   }
 
   static boolean isValid(String id) {

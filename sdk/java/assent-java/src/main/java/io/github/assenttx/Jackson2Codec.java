@@ -8,10 +8,11 @@ import com.fasterxml.jackson.databind.exc.InvalidDefinitionException;
 import java.lang.reflect.Type;
 import org.jspecify.annotations.Nullable;
 
-/** A codec that uses Jackson 2. It ignores unknown members, and neither rounds a number nor takes a missing one for zero. */
+/** A codec that uses Jackson 2. It neither rounds a number nor takes a missing one for zero. */
 public final class Jackson2Codec implements Codec {
   private final ObjectMapper mapper;
   private final ObjectReader reader;
+  private final JacksonInspector inspector;
 
   public Jackson2Codec() {
     this(new ObjectMapper().findAndRegisterModules());
@@ -22,6 +23,7 @@ public final class Jackson2Codec implements Codec {
     this.reader = mapper.reader()
         .without(DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES, DeserializationFeature.ACCEPT_FLOAT_AS_INT)
         .with(DeserializationFeature.FAIL_ON_NULL_FOR_PRIMITIVES, DeserializationFeature.USE_BIG_DECIMAL_FOR_FLOATS);
+    this.inspector = new JacksonInspector(new Jackson2Reader(this.mapper, reader));
   }
 
   @Override
@@ -33,6 +35,12 @@ public final class Jackson2Codec implements Codec {
     }
   }
 
+  @Override
+  public Inspection inspect(String json, Type type) {
+    return inspector.inspect(json, type);
+  }
+
+  /** Ignores unknown fields. */
   @Override
   public @Nullable Object decode(String json, Type type) {
     try {

@@ -20,10 +20,11 @@ import tools.jackson.databind.module.SimpleModule;
 import tools.jackson.databind.ser.BeanPropertyWriter;
 import tools.jackson.databind.ser.ValueSerializerModifier;
 
-/** A codec that uses Jackson 3. It ignores unknown members, and neither rounds a number nor takes a missing one for zero. */
+/** A codec that uses Jackson 3. It neither rounds a number nor takes a missing one for zero. */
 public final class Jackson3Codec implements Codec {
   private final ObjectMapper mapper;
   private final ObjectReader reader;
+  private final JacksonInspector inspector;
 
   public Jackson3Codec() {
     this(new ObjectMapper());
@@ -35,6 +36,7 @@ public final class Jackson3Codec implements Codec {
     this.reader = this.mapper.reader()
         .without(DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES, DeserializationFeature.ACCEPT_FLOAT_AS_INT)
         .with(DeserializationFeature.FAIL_ON_NULL_FOR_PRIMITIVES, DeserializationFeature.USE_BIG_DECIMAL_FOR_FLOATS);
+    this.inspector = new JacksonInspector(new Jackson3Reader(this.mapper, reader));
   }
 
   @Override
@@ -46,6 +48,12 @@ public final class Jackson3Codec implements Codec {
     }
   }
 
+  @Override
+  public Inspection inspect(String json, Type type) {
+    return inspector.inspect(json, type);
+  }
+
+  /** Ignores unknown fields. */
   @Override
   public @Nullable Object decode(String json, Type type) {
     try {

@@ -5,6 +5,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import java.nio.ByteBuffer;
 import java.nio.charset.CharacterCodingException;
 import java.time.Duration;
+import java.time.format.DateTimeParseException;
 import java.util.ArrayList;
 import java.util.Collection;
 import java.util.Collections;
@@ -184,6 +185,16 @@ public final class Json {
   String string() {
     try (JsonParser parser = open()) {
       return parser.currentToken() == JsonToken.VALUE_STRING || parser.currentToken().isNumeric() ? parser.getString() : "";
+    }
+  }
+
+  /** Returns a duration from the coordinator, such as "1m30s" or "250ms". For any other value, it is null. */
+  @Nullable Duration duration() {
+    String value = string();
+    try {
+      return value.endsWith("ms") ? Duration.parse("PT" + value.replace("ms", "s")).dividedBy(1000) : Duration.parse("PT" + value);
+    } catch (DateTimeParseException e) {
+      return null;
     }
   }
 

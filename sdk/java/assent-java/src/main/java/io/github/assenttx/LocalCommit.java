@@ -150,8 +150,9 @@ public final class LocalCommit {
     if (!lateConstraints && Dialect.isPostgres(connection)) {
       Sql.execute(connection, "SET CONSTRAINTS ALL IMMEDIATE");
     }
-    deadline = options.nextDeadline(Assent.SUBMIT_TIMEOUT);
+    deadline = options.submissionDeadline(null);
     Json response = decider.submit(options, operations, false, requestDeadline(options));
+    deadline.follow(response);
     prepared = true;
     return response;
   }
@@ -159,7 +160,7 @@ public final class LocalCommit {
   /** Starts the deadline of a request that is sent while the local transaction is open. */
   private Deadline requestDeadline(TxOptions options) {
     Deadline until = options.submissionDeadline(defaultDeadline);
-    return limit == null ? until : until.orEarlier(limit);
+    return limit == null ? until : until.limitedBy(limit);
   }
 
   /** A rollback to an earlier savepoint removes this one, and so does the end of the transaction. */

@@ -2,17 +2,20 @@ package io.github.assenttx;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
+import com.sun.net.httpserver.HttpExchange;
 import com.sun.net.httpserver.HttpHandler;
 import java.io.IOException;
 import java.io.InputStream;
+import java.lang.reflect.Type;
 import java.net.InetSocketAddress;
 import java.net.URI;
 import java.nio.file.Path;
+import java.time.Duration;
+import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.TreeMap;
-import java.util.function.BiConsumer;
 import java.util.function.Consumer;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -22,13 +25,19 @@ import org.jspecify.annotations.Nullable;
  * and then {@link #register} that URL.
  *
  * <p>An operation votes no by throwing a {@link Refusal} or violating a constraint. After any other exception, the call is retried.
+ *
+ * <p>A handler's payload type is its contract. If decoding would drop a field, the call goes to another instance. If none knows the field,
+ * an operation or an undoable action is refused, an undo waits, and a message is delivered without the field.
  */
 public final class Participant {
+  private static final Duration EXTERNAL_TIMEOUT = Duration.ofSeconds(35);
+
   private final Definition service;
   private final Database database;
   private final String identity;
   private final @Nullable String cluster;
   private final Routes routes;
+  private final RunningCalls running = new RunningCalls();
   private final @Nullable String zone;
 
   /** Work without a result. */
@@ -58,15 +67,41 @@ public final class Participant {
   /** A call from the coordinator. {@code path} is relative to the base URL, as in {@code /prepare}; the query and the body are raw. */
   public record Request(String method, String path, @Nullable String query, Headers headers, InputStream body, boolean fromLoopback) {}
 
-  /** The response to a call. Send it in UTF-8, with {@link Participant#responseHeaders}. */
-  public record Response(int status, String body) {
+  /** Writes and flushes a response, whose headers include {@link Participant#responseHeaders}. */
+  @FunctionalInterface
+  public interface Responder {
+    void send(Response response) throws IOException;
+  }
+
+  /** The response to a call. Send it in UTF-8, with its own headers and {@link Participant#responseHeaders}. */
+  public record Response(int status, String body, Map<String, String> headers) {
+    public Response(int status, String body) {
+      this(status, body, Map.of());
+    }
+
     static Response error(int status, String message) {
       return new Response(status, Json.object("error", message).toString());
     }
   }
 
   record Definition(String name, Map<String, Handler<?>> operations, Map<String, Handler<?>> actions, Map<String, Handler<?>> undos,
-      Map<String, BiConsumer<Json, Payloads>> validations, Payloads payloads, @Nullable Signatures signatures, boolean unsigned) {}
+      Map<String, Validation> validations, Map<String, Duration> timeouts, Payloads payloads, @Nullable Signatures signatures,
+      boolean unsigned) {
+    Fit fitAction(String action, Json payload) {
+      Handler<?> handler = Objects.requireNonNull(actions.get(action));
+      return Fit.of(action, payload, handler.payloadType(), payloads, handler.lockFields()::contains);
+    }
+
+    /** The undo's own type only has to decode the payload. The action's type says which fields are unknown. */
+    Fit fitUndo(String action, Json payload) {
+      Type own = Objects.requireNonNull(undos.get(action)).payloadType();
+      Fit judged = fitAction(action, payload);
+      return own.equals(Objects.requireNonNull(actions.get(action)).payloadType()) ? judged
+          : Fit.of(action, payload, own, payloads, _ -> true).withUnknown(judged.unknown());
+    }
+  }
+
+  record Validation(Type payloadType, Consumer<Object> check) {}
 
   private Participant(Definition service, Database database, @Nullable String zone) {
     Json data = database.setUp(service.name(), !service.operations().isEmpty(), !service.actions().isEmpty());
@@ -88,7 +123,29 @@ public final class Participant {
 
   /** Serves a call. Do not interrupt it if the coordinator disconnects: the retry gets its vote. */
   public Response handle(Request request) throws IOException {
-    return routes.serve(request);
+    try (var _ = track(request)) {
+      return routes.serve(request);
+    }
+  }
+
+  /** Serves a call and sends its response. Prefer this form, because a {@link Registration} that closes also waits for the sending. */
+  public void handle(Request request, Responder responder) throws IOException {
+    try (var _ = track(request)) {
+      Response response = routes.serve(request);
+      Map<String, String> headers = new LinkedHashMap<>(responseHeaders());
+      headers.putAll(response.headers());
+      responder.send(new Response(response.status(), response.body(), headers));
+    }
+  }
+
+  /** Returns whether a request's path is that of an external action or undo. Such calls may be slow, so keep them off a small pool. */
+  public boolean isExternal(String path) {
+    return routes.externalAction(path) != null;
+  }
+
+  private RunningCalls.@Nullable Running track(Request request) {
+    String action = routes.externalAction(request.path());
+    return action == null ? null : running.begin(Objects.requireNonNull(service.timeouts().get(action)));
   }
 
   /**
@@ -103,22 +160,28 @@ public final class Participant {
   public HttpHandler httpHandler() {
     return exchange -> {
       try (exchange) {
-        String base = exchange.getHttpContext().getPath().replaceFirst("/$", "");
-        URI uri = exchange.getRequestURI();
-        Response response = handle(new Request(exchange.getRequestMethod(), uri.getPath().substring(base.length()), uri.getRawQuery(),
+        Request request = new Request(exchange.getRequestMethod(), pathOf(exchange), exchange.getRequestURI().getRawQuery(),
             exchange.getRequestHeaders()::getFirst, exchange.getRequestBody(),
-            exchange.getRemoteAddress().getAddress().isLoopbackAddress()));
-        byte[] body = response.body().getBytes(UTF_8);
-        responseHeaders().forEach(exchange.getResponseHeaders()::set);
-        exchange.sendResponseHeaders(response.status(), body.length);
-        exchange.getResponseBody().write(body);
+            exchange.getRemoteAddress().getAddress().isLoopbackAddress());
+        handle(request, response -> {
+          byte[] body = response.body().getBytes(UTF_8);
+          response.headers().forEach(exchange.getResponseHeaders()::set);
+          exchange.sendResponseHeaders(response.status(), body.length);
+          exchange.getResponseBody().write(body);
+          exchange.getResponseBody().flush();
+        });
       }
     };
   }
 
+  private static String pathOf(HttpExchange exchange) {
+    String base = exchange.getHttpContext().getPath();
+    return exchange.getRequestURI().getPath().substring(base.length() - (base.endsWith("/") ? 1 : 0));
+  }
+
   /** Serves the routes under a path such as {@code /assent}, on a port and threads of their own. Port 0 selects a free one. */
   public Listener listen(InetSocketAddress address, String path) throws IOException {
-    return new Listener(address, path, httpHandler());
+    return new Listener(address, path, httpHandler(), exchange -> isExternal(pathOf(exchange)), running);
   }
 
   /** Returns whether every call must have a valid signature. */
@@ -142,7 +205,7 @@ public final class Participant {
     // A restarted process keeps its name, and so replaces its predecessor.
     String instance = base.getAuthority().replaceAll("[^A-Za-z0-9._:-]", "").replaceFirst("^[^A-Za-z0-9]+", "");
     instance = instance.substring(0, Math.min(instance.length(), 128));
-    return Registration.start(assent.session(cluster), service.name(), instance, describe(base, instance), zone);
+    return Registration.start(assent.session(cluster), service.name(), instance, describe(base, instance), zone, running);
   }
 
   private Map<String, Object> describe(URI base, String instance) {
@@ -151,6 +214,10 @@ public final class Participant {
       String url = base + "/actions/" + name;
       Map<String, Object> action = new TreeMap<>(handler.declaration());
       action.putAll(Map.of("do", url + "/do", "validate", url + "/validate"));
+      Duration timeout = service.timeouts().get(name);
+      if (timeout != null) {
+        action.put("timeout", timeout);
+      }
       if (service.undos().containsKey(name)) {
         action.put("undo", url + "/undo");
         if (!handler.external()) { // nothing here could keep a late call from taking effect at a provider
@@ -188,11 +255,13 @@ public final class Participant {
     private final Map<String, Handler<?>> operations = new TreeMap<>();
     private final Map<String, Handler<?>> actions = new TreeMap<>();
     private final Map<String, Handler<?>> undos = new TreeMap<>();
-    private final Map<String, BiConsumer<Json, Payloads>> validations = new TreeMap<>();
+    private final Map<String, Validation> validations = new TreeMap<>();
+    private final Map<String, Duration> timeouts = new TreeMap<>();
     private @Nullable Codec codec;
     private @Nullable Path keyFile = Settings.file("ASSENT_SERVICE_KEY_FILE");
     private boolean unsigned;
     private @Nullable Consumer<Database.Isolation> latestHandler;
+    private @Nullable String latestAction;
     private @Nullable String zone = Settings.variable("ASSENT_ZONE");
 
     private Builder(String name, Database database) {
@@ -218,21 +287,22 @@ public final class Participant {
       return add(actions, Settings.name(action), new Handler<>(payloadType, handler, List.of(locks), false));
     }
 
-    /** Adds the compensation of an action. It runs only if the action has taken effect. */
+    /** Adds the compensation of an action. It runs only if the action has taken effect. Its type may omit fields of the action's. */
     public <P> Builder undo(String action, Class<P> payloadType, VoidHandler<P> handler) {
       return add(undos, action, new Handler<>(payloadType, withoutResult(handler), List.of(), false));
     }
 
     /**
      * Adds an action whose effect is outside the database, such as a payment. It is retried until it returns or throws a {@link Refusal},
-     * even after an abort, and is undone only then. It must pass {@link ExternalCall#idempotencyKey} to its provider.
+     * even after an abort, and is undone only then. It must pass {@link ExternalCall#idempotencyKey} to its provider. Its
+     * {@link #timeout} is 35 seconds by default. If the provider has declined for good, throw {@link Declined}.
      */
     public <P> Builder externalAction(String action, Class<P> payloadType, ExternalHandler<P> handler, Lock... locks) {
       ResultHandler<P> code = (call, payload) -> handler.handle(new ExternalCall(call, "do"), payload);
-      return add(actions, Settings.name(action), new Handler<>(payloadType, code, List.of(locks), true));
+      return add(actions, Settings.name(action), new Handler<>(payloadType, code, List.of(locks), true)).timeout(EXTERNAL_TIMEOUT);
     }
 
-    /** Adds the compensation of an external action. It is retried until it returns. */
+    /** Adds the compensation of an external action. It is retried until it returns. Its type may omit fields of the action's. */
     public <P> Builder externalUndo(String action, Class<P> payloadType, ExternalUndo<P> handler) {
       ResultHandler<P> code = withoutResult((call, payload) -> handler.handle(new ExternalCall(call, "undo"), payload));
       return add(undos, action, new Handler<>(payloadType, code, List.of(), true));
@@ -250,9 +320,22 @@ public final class Participant {
       return this;
     }
 
+    /**
+     * Sets how long the coordinator waits for a call of the action that was added last, or of its undo. If the action has an undo, a
+     * transaction without a timeout of its own gets that much longer.
+     */
+    public Builder timeout(Duration value) {
+      if (latestAction == null) {
+        throw new IllegalStateException("a timeout must directly follow its action");
+      }
+      timeouts.put(latestAction, TxOptions.positive(value));
+      return this;
+    }
+
     /** Checks the payload of an after-commit action before the decision. A {@link Refusal} aborts the transaction. */
+    @SuppressWarnings("unchecked")
     public <P> Builder validate(String action, Class<P> payloadType, Consumer<P> check) {
-      validations.put(action, (json, payloads) -> check.accept(Handler.decode(json, payloadType, payloads)));
+      validations.put(action, new Validation(payloadType, payload -> check.accept((P) payload)));
       return this;
     }
 
@@ -281,6 +364,22 @@ public final class Participant {
 
     /** Installs the schema {@code assent_v1} if it is missing or outdated, and checks that the server cannot lose a vote. */
     public Participant build() {
+      Signatures signatures = keyFile == null ? null : new Signatures(new SecretFile<>(keyFile, Signatures::parseKeys));
+      return new Participant(define(signatures), database, Settings.zone(zone));
+    }
+
+    /**
+     * Describes each of the service's pending undos and messages that these handlers could not take, or would take without a field. Call it
+     * in a deployment's pipeline, and never at startup, where one bad message would prevent every restart. It does not connect to the
+     * database, and registers nothing.
+     *
+     * @throws AssentException if the client cannot read payloads, which needs the role {@code read-data}
+     */
+    public List<String> checkPending(Assent assent) {
+      return new PendingCheck(define(null), assent.session(null)).run();
+    }
+
+    private Definition define(@Nullable Signatures signatures) {
       if (operations.isEmpty() && actions.isEmpty()) {
         throw new IllegalStateException("the participant " + name + " has neither operations nor actions");
       }
@@ -292,9 +391,8 @@ public final class Participant {
           throw new IllegalStateException("the action \"" + key + "\" and its undo must both be external, or neither");
         }
       });
-      Signatures signatures = keyFile == null ? null : new Signatures(new SecretFile<>(keyFile, Signatures::parseKeys));
-      return new Participant(new Definition(name, new TreeMap<>(operations), Map.copyOf(actions), Map.copyOf(undos),
-          Map.copyOf(validations), new Payloads(codec), signatures, unsigned), database, Settings.zone(zone));
+      return new Definition(name, new TreeMap<>(operations), Map.copyOf(actions), Map.copyOf(undos), Map.copyOf(validations),
+          Map.copyOf(timeouts), new Payloads(codec), signatures, unsigned);
     }
 
     private Builder add(Map<String, Handler<?>> handlers, String key, Handler<?> handler) {
@@ -303,6 +401,7 @@ public final class Participant {
         throw new IllegalArgumentException("\"" + key + "\" has two handlers");
       }
       latestHandler = handler.external() ? null : level -> handlers.put(key, handler.withIsolation(level));
+      latestAction = handlers == actions ? key : null;
       return this;
     }
 

@@ -1,6 +1,7 @@
 package io.github.assenttx;
 
 import java.lang.reflect.Type;
+import java.util.List;
 import org.jspecify.annotations.Nullable;
 
 /** Applies a codec to everything but {@link Json}. The default codec is created only when it is needed. */
@@ -21,6 +22,10 @@ final class Payloads {
   @SuppressWarnings("unchecked")
   <T> @Nullable T decode(Json json, Type type) {
     return (T) (type == Json.class ? json : codec().decode(json.toString(), type));
+  }
+
+  Codec.Inspection inspect(Json json, Type type) {
+    return type == Json.class ? new Codec.Inspection(json, null, List.of(), false) : codec().inspect(json.toString(), type);
   }
 
   private Codec codec() {

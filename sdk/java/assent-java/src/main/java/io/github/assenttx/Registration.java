@@ -20,12 +20,15 @@ public final class Registration implements AutoCloseable {
   private final String path;
   private final String instancePath;
   private final Json body;
+  private final RunningCalls running;
   private volatile boolean registered;
   private volatile boolean closed;
   private volatile @Nullable Future<?> next;
 
-  private Registration(Session session, String service, String instance, Map<String, Object> body, @Nullable String zone) {
+  private Registration(Session session, String service, String instance, Map<String, Object> body, @Nullable String zone,
+      RunningCalls running) {
     this.session = session;
+    this.running = running;
     this.path = "/v1/services/" + service;
     this.instancePath = path + "/instances/" + instance;
     Map<String, Object> all = new TreeMap<>(body);
@@ -36,8 +39,9 @@ public final class Registration implements AutoCloseable {
     this.body = Json.of(all);
   }
 
-  static Registration start(Session session, String service, String instance, Map<String, Object> body, @Nullable String zone) {
-    Registration registration = new Registration(session, service, instance, body, zone);
+  static Registration start(Session session, String service, String instance, Map<String, Object> body, @Nullable String zone,
+      RunningCalls running) {
+    Registration registration = new Registration(session, service, instance, body, zone, running);
     registration.refresh(true);
     return registration;
   }
@@ -87,7 +91,7 @@ public final class Registration implements AutoCloseable {
     return total < 1 ? RENEW_MILLIS : (long) total;
   }
 
-  /** Removes the instance, unless it is the service's last. */
+  /** Removes the instance, unless it is the service's last. It then waits for the running external calls, up to their timeouts. */
   @Override
   public synchronized void close() {
     if (closed) {
@@ -104,5 +108,6 @@ public final class Registration implements AutoCloseable {
     } catch (NoResponseException | AssentException e) {
       Assent.LOG.log(Level.DEBUG, () -> instancePath + " stays registered: " + e.getMessage());
     }
+    running.await();
   }
 }

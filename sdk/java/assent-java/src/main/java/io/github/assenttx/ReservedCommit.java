@@ -79,16 +79,11 @@ public final class ReservedCommit implements AutoCloseable {
   static Duration timeForMark(Json response, Duration idleTimeout) {
     try {
       Duration used = Duration.between(Instant.parse(response.get("began_at").string()), Instant.parse(response.get("ready_at").string()));
-      Duration left = parseDuration(response.get("timeout").string()).minus(used);
-      return left.compareTo(idleTimeout) < 0 ? left : idleTimeout;
+      Duration timeout = response.get("timeout").duration();
+      return timeout != null && timeout.minus(used).compareTo(idleTimeout) < 0 ? timeout.minus(used) : idleTimeout;
     } catch (DateTimeParseException e) { // a recorder reports no times
       return idleTimeout;
     }
-  }
-
-  /** Reads a duration from the coordinator, such as "1m30s" or "250ms". */
-  private static Duration parseDuration(String text) {
-    return text.endsWith("ms") ? Duration.parse("PT" + text.replace("ms", "s")).dividedBy(1000) : Duration.parse("PT" + text);
   }
 
   /** Rejects a call that could not commit, before it submits anything. */

@@ -7,25 +7,31 @@ import java.lang.System.Logger.Level;
 import java.net.URLDecoder;
 import java.security.GeneralSecurityException;
 import java.security.MessageDigest;
+import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.HashMap;
+import java.util.HashSet;
 import java.util.HexFormat;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import java.util.Objects;
-import java.util.Optional;
 import java.util.Set;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
+import org.jspecify.annotations.Nullable;
 
 /** Checks the origin and the form of the coordinator's calls, and finds their handlers. */
 final class Routes {
   private static final int MAX_BODY_BYTES = 20 << 20;
   private static final Pattern ACTION = Pattern.compile("/actions/([^/]+)/(do|undo|validate)");
   private static final Set<String> PHASES = Set.of("/prepare", "/commit", "/rollback", "/status");
+  /** How long a provider is trusted to repeat its response for an idempotency key. */
+  private static final Duration KEY_LIFETIME = Duration.ofHours(1);
 
   private final Participant.Definition service;
   private final String identity;
@@ -64,6 +70,13 @@ final class Routes {
     } catch (Denial denial) {
       return Participant.Response.error(denial.status, String.valueOf(denial.getMessage()));
     }
+  }
+
+  /** Returns the external action that a path performs or undoes, if any. */
+  @Nullable String externalAction(String path) {
+    Matcher action = ACTION.matcher(path);
+    Handler<?> handler = action.matches() && !action.group(2).equals("validate") ? service.actions().get(action.group(1)) : null;
+    return handler != null && handler.external() ? action.group(1) : null;
   }
 
   private byte[] authenticate(Participant.Request request) throws IOException, Denial {
@@ -123,13 +136,20 @@ final class Routes {
     }
     Json described = Json.object("service", service.name(), "phase", phase, "call", call, "count", payloads.size(),
         "digest", HexFormat.of().formatHex(digest));
+    OnMisfit mode = OnMisfit.of(request.headers());
+    List<Fit> fits = payloads.stream().map(payload -> fitOperation(payload).under(mode)).toList();
+    if (mode == OnMisfit.DECLINE && fits.stream().anyMatch(Fit::isMisfit)) {
+      return Fit.decline(fits);
+    }
     AtomicInteger unfinished = new AtomicInteger(-1); // the position of the operation that is running or has failed
-    List<Handler<?>> handlers = payloads.stream().map(this::findOperation).flatMap(Optional::stream).toList();
+    List<Handler<?>> handlers = fits.stream().map(Fit::handler).<Handler<?>>map(service.operations()::get).filter(Objects::nonNull)
+        .toList();
     Participant.Response response = branches.work(key, json.get("token").string(), described, handlers, context -> {
       List<Json> results = new ArrayList<>();
-      for (Json payload : payloads) {
+      for (Fit fit : fits) {
         unfinished.set(results.size());
-        results.add(operationOf(payload).run(context, payload, service.payloads()));
+        fit.require(); // an unknown op has no handler
+        results.add(handlers.get(results.size()).run(context, fit, service.payloads()));
       }
       unfinished.set(-1);
       return results;
@@ -148,16 +168,16 @@ final class Routes {
     return new Participant.Response(response.status(), Json.of(vote).toString());
   }
 
-  private Handler<?> operationOf(Json payload) {
-    return findOperation(payload).orElseThrow(() -> new Refusal("the payload's \"op\" must be one of " + service.operations().keySet()));
-  }
-
-  private Optional<Handler<?>> findOperation(Json payload) {
+  private Fit fitOperation(Json payload) {
     Map<String, Handler<?>> operations = service.operations();
-    if (operations.size() == 1 && !payload.members().containsKey("op")) {
-      return operations.values().stream().findAny();
+    boolean implied = operations.size() == 1 && !payload.members().containsKey("op");
+    String name = implied ? operations.keySet().iterator().next() : payload.get("op").string();
+    Handler<?> handler = operations.get(name);
+    if (handler == null) {
+      return Fit.undecodable("its \"op\" must be one of " + operations.keySet());
     }
-    return Optional.ofNullable(operations.get(payload.get("op").string()));
+    return Fit.of(name, payload, handler.payloadType(), service.payloads(),
+        path -> path.equals("op") || handler.lockFields().contains(path));
   }
 
   private Participant.Response act(Participant.Request request, String name, String phase, byte[] body) throws Denial {
@@ -174,13 +194,45 @@ final class Routes {
     }
     Json json = parse(body);
     if (phase.equals("validate")) {
-      return validate(request, name, handler, json);
+      return validate(request, name, json);
     }
-    require(phase.equals("do") || json.members().containsKey("payload"), 400, "the undo has no payload");
-    Json payload = phase.equals("do") ? json : json.get("payload");
+    boolean undo = phase.equals("undo");
+    require(!undo || json.members().containsKey("payload"), 400, "the undo has no payload");
     if (handler.external()) {
-      return external(request, handler, payload, phase.equals("do") ? Json.NULL : json.get("result"));
+      checkAddressee(request);
     }
+    OnMisfit mode = OnMisfit.of(request.headers());
+    Fit found = undo ? service.fitUndo(name, json.get("payload")) : service.fitAction(name, json);
+    Fit fit = found.under(mode == OnMisfit.DECLINE && !undo && isIgnored(request, found) ? OnMisfit.DROP : mode);
+    if (mode == OnMisfit.DECLINE && fit.isMisfit()) {
+      return Fit.decline(List.of(fit));
+    }
+    Participant.Response response = handler.external() ? external(request, handler, fit, undo ? json.get("result") : Json.NULL)
+        : inDatabase(request, phase, undoable, handler, fit, body);
+    return undo || response.status() != 200 ? response : new Participant.Response(200, response.body(), fieldHeaders(mode, found));
+  }
+
+  /** Returns whether the coordinator has found that no instance knows a message's unknown fields. */
+  private static boolean isIgnored(Participant.Request request, Fit fit) {
+    return fit.unknown().isEmpty()
+        || new HashSet<>(Arrays.asList(header(request, "Assent-Ignore-Fields").split(","))).containsAll(fit.unknown());
+  }
+
+  /** Under REFUSE, only a duplicate succeeds with unknown fields, and the instance that ran its first attempt may have known them. */
+  private static Map<String, String> fieldHeaders(OnMisfit mode, Fit fit) {
+    Map<String, String> headers = new HashMap<>();
+    if (mode != OnMisfit.DROP && fit.closed()) {
+      headers.put("Assent-Fields", "checked");
+    }
+    if (mode != OnMisfit.REFUSE && !fit.unknown().isEmpty()) {
+      headers.put("Assent-Dropped-Fields", fit.dropped());
+    }
+    return headers;
+  }
+
+  private Participant.Response inDatabase(Participant.Request request, String phase, boolean undoable, Handler<?> handler, Fit fit,
+      byte[] body) {
+    String idempotencyKey = header(request, "Idempotency-Key");
     Map<String, String> headers = new HashMap<>(Map.of("idempotency-key", idempotencyKey));
     for (String header : Signatures.ACTION_HEADERS) {
       if (!header(request, header).isEmpty()) {
@@ -190,8 +242,12 @@ final class Routes {
     Json described = Json.object("service", service.name(), "phase", phase, "headers", headers, "undoable", undoable,
         "digest", HexFormat.of().formatHex(sha256(new byte[0], body)));
     String key = idempotencyKey.substring(0, idempotencyKey.lastIndexOf('/'));
-    return branches.work(key, header(request, "Assent-Token"), described, List.of(handler),
-        call -> List.of(handler.run(call, payload, service.payloads())));
+    AtomicBoolean needed = new AtomicBoolean(); // a duplicate, or an undo without its do, needs no payload
+    Participant.Response response = branches.work(key, header(request, "Assent-Token"), described, List.of(handler), call -> {
+      needed.set(true);
+      return List.of(handler.run(call, fit, service.payloads()));
+    });
+    return phase.equals("undo") && needed.get() && fit.isMisfit() ? Participant.Response.error(500, fit.problem()) : response;
   }
 
   /** The schema's functions check this for the calls that reach them. */
@@ -200,37 +256,49 @@ final class Routes {
     require(Set.of("", identity).contains(header(request, "Assent-Identity")), 421, "the call is meant for other data");
   }
 
-  private Participant.Response external(Participant.Request request, Handler<?> handler, Json payload, Json result) throws Denial {
-    checkAddressee(request);
+  private Participant.Response external(Participant.Request request, Handler<?> handler, Fit payload, Json result) throws Denial {
     String[] key = header(request, "Idempotency-Key").split("/");
     require(key.length == 3 && Ids.isValid(key[0]) && key[1].matches("[1-9][0-9]{0,9}"), 400, "the Idempotency-Key is malformed");
     boolean undo = key[2].equals("undo");
+    if (undo && payload.isMisfit()) {
+      throw new Denial(500, payload.problem());
+    }
     Call call = new Call(null, key[0] + "/" + key[1], header(request, "Assent-Token"), result, service.payloads());
     try {
       Json returned = handler.run(call, payload, service.payloads());
       return new Participant.Response(200, undo ? "{}" : returned.toString());
     } catch (Exception e) {
       Refusal refusal = undo ? null : Sql.cause(e, Refusal.class, any -> true);
-      if (refusal != null) { // without "refused": nothing is stored, so an earlier attempt may still take effect
-        return refuse(refusal);
+      if (refusal != null) { // an earlier attempt may still take effect, unless the provider has stored the refusal
+        return refuse(refusal, refusal instanceof Declined && Ids.age(key[0]).compareTo(KEY_LIFETIME) < 0);
       }
       Assent.LOG.log(Level.ERROR, "the external call " + String.join("/", key) + " failed, and will be retried", e);
       throw new Denial(500, "internal error, see the participant's log");
     }
   }
 
-  private static Participant.Response refuse(Refusal refusal) {
-    return new Participant.Response(422, Json.object("reason", refusal.getMessage(), "code", refusal.refusalCode()).toString());
+  private static Participant.Response refuse(Refusal refusal, boolean isFinal) {
+    Json body = Json.object("reason", refusal.getMessage(), "code", refusal.refusalCode(), "refused", isFinal ? true : null);
+    return new Participant.Response(422, body.toString());
   }
 
-  private Participant.Response validate(Participant.Request request, String name, Handler<?> handler, Json payload) throws Denial {
+  /** It never judges unknown fields, because a message is delivered without them. */
+  private Participant.Response validate(Participant.Request request, String name, Json payload) throws Denial {
     checkAddressee(request);
+    Participant.Validation validation = service.validations().get(name);
+    Fit action = service.fitAction(name, payload).under(OnMisfit.DROP);
+    Fit own = validation == null ? action : Fit.of(name, payload, validation.payloadType(), service.payloads(), _ -> true);
+    if (OnMisfit.of(request.headers()) == OnMisfit.DECLINE && (action.isMisfit() || own.isMisfit())) {
+      return Fit.decline(List.of(action, own));
+    }
     try {
-      Handler.decode(payload, handler.payloadType(), service.payloads());
-      service.validations().getOrDefault(name, (json, payloads) -> {}).accept(payload, service.payloads());
+      action.require();
+      if (validation != null) {
+        validation.check().accept(own.require());
+      }
       return new Participant.Response(200, "{}");
     } catch (Refusal refusal) {
-      return refuse(refusal);
+      return refuse(refusal, false);
     } catch (RuntimeException e) {
       Assent.LOG.log(Level.ERROR, "the validation of " + name + " failed", e);
       throw new Denial(500, "internal error, see the participant's log");

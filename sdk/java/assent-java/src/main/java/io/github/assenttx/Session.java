@@ -161,6 +161,7 @@ final class Session {
           Deadline held = Deadline.after(Duration.ofMillis(MAX_BACKOFF_MILLIS));
           Result result = attempt(deadline);
           last = result.message();
+          deadline.follow(result.body());
           maybeAccepted |= result.kind() == Kind.UNCONFIRMED;
           maybeRepeated |= canCommit && LEADERLESS.contains(result.info().get("reason").string());
           if (result.kind() == Kind.SUCCESS) {
@@ -281,7 +282,7 @@ final class Session {
         return new Result(Kind.UNCONFIRMED, url + ": the response is not from the coordinator");
       } else if (status == 200) {
         return wanted.test(json) ? new Result(Kind.SUCCESS, "", json, Json.NULL, 0)
-            : new Result(Kind.UNCONFIRMED, "the transaction is " + json.get("state"));
+            : new Result(Kind.UNCONFIRMED, "the transaction is " + json.get("state"), json, Json.NULL, 0);
       }
       Json info = json.get("details").elements().stream()
           .filter(d -> d.get("domain").string().equals("assent")).findAny().orElse(Json.NULL);

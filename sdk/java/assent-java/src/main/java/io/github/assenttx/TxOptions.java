@@ -62,8 +62,8 @@ public final class TxOptions {
   }
 
   /**
-   * Sets the time until the decision. The default is 10 seconds for a submission, and otherwise a minute for each try. While one of its
-   * services is down, {@link Assent#submit} can wait as long again before its transaction begins.
+   * Sets the time until the decision. By default, a submission gets 10 seconds plus the timeouts of its undoable actions, and a function
+   * gets a minute for each try. While one of its services is down, {@link Assent#submit} can wait before its transaction begins.
    */
   public TxOptions timeout(Duration value) {
     return with(o -> o.timeout = positive(value));
@@ -75,8 +75,8 @@ public final class TxOptions {
   }
 
   /**
-   * Sets when the client gives up, over all tries. By default, each try gets its timeout plus 10 seconds, and {@link Assent#submit} gets
-   * twice its timeout plus 10 seconds.
+   * Sets when the client gives up, over all tries. By default, each try gets its timeout plus 10 seconds, and {@link Assent#submit} also
+   * gets the time that it may wait for a service that is down.
    */
   public TxOptions deadline(Duration value) {
     return with(o -> o.deadline = positive(value));
@@ -137,15 +137,20 @@ public final class TxOptions {
   /** Returns the deadline of a one-shot transaction, which may wait for up to its timeout before that timeout begins. */
   Deadline oneShotDeadline() {
     Duration allowed = timeout == null ? Assent.SUBMIT_TIMEOUT : timeout;
-    return Deadline.after(deadline != null ? deadline : allowed.multipliedBy(2).plus(MARGIN));
+    return following(Deadline.after(deadline != null ? deadline : allowed.multipliedBy(2).plus(MARGIN)));
   }
 
   /** Returns the deadline of a local commit's submission. A framework's default applies unless these options have a deadline. */
   Deadline submissionDeadline(@Nullable Duration fallback) {
-    return deadline == null && fallback != null ? Deadline.after(fallback) : nextDeadline(Assent.SUBMIT_TIMEOUT);
+    return deadline == null && fallback != null ? Deadline.after(fallback) : following(nextDeadline(Assent.SUBMIT_TIMEOUT));
   }
 
-  private static Duration positive(Duration value) {
+  /** Lets a submission's deadline grow with its timeout, unless the application has chosen either. */
+  private Deadline following(Deadline end) {
+    return deadline == null && timeout == null ? end.assuming(Assent.SUBMIT_TIMEOUT) : end;
+  }
+
+  static Duration positive(Duration value) {
     if (value.toMillis() <= 0) {
       throw new IllegalArgumentException("the duration must be at least a millisecond: " + value);
     }

@@ -43,7 +43,7 @@ class RegistrationTest {
     try {
       Session session = Assent.builder().endpoints("http://127.0.0.1:" + node.getAddress().getPort()).build().session(null);
       Map<String, Object> onlyActions = Map.of("instance", "i", "http", Map.of("in_doubt", "u"));
-      assertThrows(RejectedException.class, () -> Registration.start(session, "s", "i", onlyActions, "eu-1a"));
+      assertThrows(RejectedException.class, () -> Registration.start(session, "s", "i", onlyActions, "eu-1a", new RunningCalls()));
       assertEquals(List.of("{\"http\":{\"in_doubt\":\"u\"},\"instance\":\"i\",\"own_watermark\":true,\"zone\":\"eu-1a\"}"), bodies);
     } finally {
       node.stop(0);

@@ -28,6 +28,7 @@ import org.springframework.aop.support.AopUtils;
 import org.springframework.beans.factory.BeanFactory;
 import org.springframework.beans.factory.annotation.BeanFactoryAnnotationUtils;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
+import org.springframework.boot.convert.DurationStyle;
 import org.springframework.core.MethodIntrospector;
 import org.springframework.core.annotation.AnnotatedElementUtils;
 import org.springframework.scheduling.annotation.Async;
@@ -161,6 +162,9 @@ record AnnotatedMethod(String bean, Method method, Annotation annotation, boolea
         builder.externalAction(actionName(), payloadType(), invoker(beans)::call, locks);
       } else {
         builder.actionWithResult(actionName(), payloadType(), deferringCaches(beans)::call, locks);
+      }
+      if (!action.timeout().isEmpty()) {
+        builder.timeout(DurationStyle.detectAndParse(action.timeout()));
       }
     } else if (annotation instanceof AssentUndo && external) {
       builder.externalUndo(actionName(), payloadType(), invoker(beans)::call);

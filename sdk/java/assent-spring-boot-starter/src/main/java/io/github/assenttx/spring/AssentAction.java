@@ -22,4 +22,10 @@ public @interface AssentAction {
    * take an {@link io.github.assenttx.ExternalCall} instead of a {@code Call}. They are retried, so they must use its idempotency key.
    */
   boolean external() default false;
+
+  /**
+   * How long the coordinator waits for a call of the action or its undo, for example {@code 20s}. The default is 35 seconds for an external
+   * action, and otherwise the coordinator's. See {@link io.github.assenttx.Participant.Builder#timeout}.
+   */
+  String timeout() default "";
 }

@@ -58,12 +58,7 @@ public class AssentAutoConfiguration {
   @Bean
   @ConditionalOnMissingBean
   Assent assent(AssentProperties properties, ObjectProvider<Database> database, Codec codec, ObjectProvider<AssentCustomizer> customizers) {
-    Assent.Builder builder = Assent.builder().codec(codec)
-        .failFast(properties.failFast()).returnEarly(properties.returnEarly()).reserveFirstLimit(properties.reserveFirstLimit())
-        .trackSavepoints(properties.trackSavepoints()).lateConstraints(properties.lateConstraints());
-    if (!properties.endpoints().isEmpty()) {
-      builder.endpoints(properties.endpoints().toArray(String[]::new));
-    }
+    Assent.Builder builder = client(properties, codec);
     if (properties.own() != null) {
       database.getObject().checkOwnBranches();
       builder.own(properties.own(), database.getObject());
@@ -72,6 +67,13 @@ public class AssentAutoConfiguration {
     Assent assent = builder.build();
     System.getLogger("io.github.assenttx").log(Level.INFO, "Assent's endpoints are " + assent.endpoints());
     return assent;
+  }
+
+  static Assent.Builder client(AssentProperties properties, Codec codec) {
+    Assent.Builder builder = Assent.builder().codec(codec)
+        .failFast(properties.failFast()).returnEarly(properties.returnEarly()).reserveFirstLimit(properties.reserveFirstLimit())
+        .trackSavepoints(properties.trackSavepoints()).lateConstraints(properties.lateConstraints());
+    return properties.endpoints().isEmpty() ? builder : builder.endpoints(properties.endpoints().toArray(String[]::new));
   }
 
   @Bean

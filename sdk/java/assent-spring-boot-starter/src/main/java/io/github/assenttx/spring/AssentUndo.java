@@ -6,7 +6,7 @@ import java.lang.annotation.Retention;
 import java.lang.annotation.RetentionPolicy;
 import java.lang.annotation.Target;
 
-/** Makes the method the compensation of an action. Its parameters follow the same rules as the action's. */
+/** Makes the method the compensation of an action. Its parameters follow the action's rules, but its payload type may omit fields. */
 @Documented
 @Retention(RetentionPolicy.RUNTIME)
 @Target(ElementType.METHOD)

@@ -16,7 +16,10 @@ import org.springframework.beans.factory.DisposableBean;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.SmartLifecycle;
 
-/** Registers the participant. Its phase is the last, so it starts after the web server and stops before it. */
+/**
+ * Registers the participant. Its phase is the last, so it starts after the web server and stops before it. It stops synchronously, so
+ * Spring's timeout for a phase does not cut short its wait for external calls.
+ */
 final class InstanceLifecycle implements SmartLifecycle, DisposableBean {
   private final ConfigurableApplicationContext context;
   private final AssentProperties.Service service;

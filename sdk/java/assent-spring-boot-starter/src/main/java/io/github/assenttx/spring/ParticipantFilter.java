@@ -34,13 +34,27 @@ final class ParticipantFilter implements Filter {
     HttpServletRequest request = (HttpServletRequest) servletRequest;
     HttpServletResponse response = (HttpServletResponse) servletResponse;
     String route = (request.getServletPath() + Objects.requireNonNullElse(request.getPathInfo(), "")).substring(path.length());
-    Participant.Response result = participant.obtain().handle(new Participant.Request(request.getMethod(), route, request.getQueryString(),
-        request::getHeader, request.getInputStream(), isLocal(request)));
+    Participant.Request call = new Participant.Request(request.getMethod(), route, request.getQueryString(), request::getHeader,
+        request.getInputStream(), isLocal(request));
+    ExternalCalls.Work work = () -> participant.obtain().handle(call, result -> send(result, request, response));
+    if (participant.obtain().isExternal(route)) {
+      ExternalCalls.run(request, response, work);
+    } else {
+      work.run();
+    }
+  }
+
+  private static void send(Participant.Response result, HttpServletRequest request, HttpServletResponse response) throws IOException {
     byte[] body = result.body().getBytes(UTF_8);
     response.setStatus(result.status());
-    participant.obtain().responseHeaders().forEach(response::setHeader);
+    result.headers().forEach((name, value) -> {
+      if (!name.equals("Connection") || request.getProtocol().startsWith("HTTP/1")) { // HTTP/2 forbids that header
+        response.setHeader(name, value);
+      }
+    });
     response.setContentLength(body.length);
     response.getOutputStream().write(body);
+    response.flushBuffer();
   }
 
   /** Forwarding headers can make any request seem to come from loopback, so this looks behind wrappers, and at both ends. */

@@ -1,8 +1,11 @@
 package io.github.assenttx.integration;
 
+import com.fasterxml.jackson.annotation.JsonIgnoreProperties;
+import com.fasterxml.jackson.annotation.JsonProperty;
 import com.fasterxml.jackson.databind.DeserializationFeature;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
+import io.github.assenttx.Declined;
 import io.github.assenttx.ExternalCall;
 import io.github.assenttx.Json;
 import io.github.assenttx.Refusal;
@@ -11,12 +14,15 @@ import java.sql.Connection;
 import java.sql.PreparedStatement;
 import java.sql.ResultSet;
 import java.sql.SQLException;
+import java.util.List;
+import java.util.Map;
 import javax.sql.DataSource;
 
 /** The operations of docs/reference/conformance.md, on top of an adapter's way to write. */
 interface Effects {
   ObjectMapper MAPPER = new ObjectMapper().enable(DeserializationFeature.USE_BIG_DECIMAL_FOR_FLOATS);
-  String FEATURES = "{\"features\":[\"forget\",\"incarnations\",\"one_cluster\",\"external\",\"shared_pool\",\"codes\",\"positions\"]}";
+  String FEATURES = "{\"features\":[\"forget\",\"incarnations\",\"one_cluster\",\"external\",\"shared_pool\",\"codes\",\"positions\","
+      + "\"contracts\"]}";
 
   void insert(Connection db, String marker, int amount) throws SQLException;
 
@@ -51,6 +57,7 @@ interface Effects {
   }
 
   /** The payload of the external action. */
+  @JsonIgnoreProperties(ignoreUnknown = true)
   record Charge(String op, String marker) {}
 
   /** Its result. */
@@ -69,6 +76,36 @@ interface Effects {
         || call.idempotencyKey().equals(call.actionKey())) {
       throw new IOException("the undo does not match its action");
     }
+  }
+
+  /** The payload of the typed handlers. */
+  record Bill(@JsonProperty(required = true) String marker, int amount, Address address, List<Line> lines, Map<String, Price> prices,
+      Notes notes) {}
+
+  /** A closed part of a bill. */
+  record Address(String city) {}
+
+  /** An element of a bill's list. */
+  record Line(String sku) {}
+
+  /** A value of a bill's map. */
+  record Price(int cents) {}
+
+  /** An open part of a bill. */
+  @JsonIgnoreProperties(ignoreUnknown = true)
+  record Notes(String text) {}
+
+  /** What the undos need of a bill, and the result of a payment. */
+  record Marked(@JsonProperty(required = true) String marker) {}
+
+  static Marked pay(Bill bill) {
+    if (bill.amount() < 0) {
+      throw Declined.withCode("card_declined", "the card was declined");
+    }
+    if (bill.amount() == 0) {
+      throw new Refusal("there is nothing to pay");
+    }
+    return new Marked(bill.marker());
   }
 
   /** Waits for all prepared branches, on a connection of the application's pool. */

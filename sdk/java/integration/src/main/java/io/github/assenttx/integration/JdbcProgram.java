@@ -9,6 +9,7 @@ import io.github.assenttx.Refusal;
 import java.io.IOException;
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import javax.sql.DataSource;
@@ -27,6 +28,11 @@ public final class JdbcProgram implements Effects {
         .undo("add", Json.class, (call, payload) -> effects.insert(call.db(), Effects.marker(payload), -1))
         .externalAction("charge", Charge.class, Effects::charge)
         .externalUndo("charge", Charge.class, Effects::refund)
+        .operation("bill", Bill.class, (call, bill) -> effects.insert(call.db(), bill.marker(), 1))
+        .action("bill", Bill.class, (call, bill) -> effects.insert(call.db(), bill.marker(), 1)).timeout(Duration.ofSeconds(7))
+        .undo("bill", Marked.class, (call, bill) -> effects.insert(call.db(), bill.marker(), -1))
+        .externalAction("pay", Bill.class, (_, bill) -> Effects.pay(bill))
+        .externalUndo("pay", Marked.class, (_, _) -> {})
         .validate("add", Map.class, payload -> {
           if ("refuse".equals(payload.get("op"))) {
             throw Refusal.withCode("declined", "refused");

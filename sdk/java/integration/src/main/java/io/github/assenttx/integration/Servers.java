@@ -2,15 +2,13 @@ package io.github.assenttx.integration;
 
 import io.github.assenttx.test.TestCoordinator;
 import java.io.IOException;
+import java.net.URI;
 import java.sql.SQLException;
-import java.util.ArrayList;
 import java.util.List;
-import java.util.UUID;
 
 /** A coordinator, and a temporary database on the server {@code ASSENT_TEST_DSN} with the agent {@code shop-db}. */
 public final class Servers implements AutoCloseable {
   private final Postgres server = Postgres.fromVariable("ASSENT_TEST_DSN");
-  private final List<String> names = new ArrayList<>();
   final Postgres database;
   final TestCoordinator coordinator;
   private ProcessHandle agent;
@@ -22,11 +20,10 @@ public final class Servers implements AutoCloseable {
   }
 
   Postgres createDatabase(String schema) throws SQLException {
-    String name = "java_" + UUID.randomUUID().toString().replace("-", "");
-    server.query("CREATE DATABASE " + name);
-    names.add(name);
-    server.database(name).query(schema);
-    return server.database(name);
+    String url = coordinator.createDatabase(server.jdbcUrl());
+    Postgres created = server.database(URI.create(url.substring("jdbc:".length())).getPath().substring(1));
+    created.query(schema);
+    return created;
   }
 
   void startAgent() throws IOException, InterruptedException {
@@ -53,14 +50,7 @@ public final class Servers implements AutoCloseable {
   }
 
   @Override
-  public void close() throws SQLException {
+  public void close() {
     coordinator.close();
-    for (String name : names) {
-      Postgres created = server.database(name);
-      for (String gid : created.query("SELECT quote_literal(gid) FROM pg_prepared_xacts WHERE database = current_database()")) {
-        created.query("ROLLBACK PREPARED " + gid);
-      }
-      server.query("DROP DATABASE " + name + " WITH (FORCE)");
-    }
   }
 }

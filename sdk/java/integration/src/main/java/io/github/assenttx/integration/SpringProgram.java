@@ -115,6 +115,25 @@ public class SpringProgram implements Effects {
       Effects.refund(call, charge);
     }
 
+    @AssentOperation
+    @AssentAction(timeout = "7s")
+    void bill(Bill bill, Call call) throws SQLException {
+      effects.insert(call.db(), bill.marker(), 1);
+    }
+
+    @AssentUndo("bill")
+    void cancel(Marked bill, Call call) throws SQLException {
+      effects.insert(call.db(), bill.marker(), -1);
+    }
+
+    @AssentAction(external = true)
+    Marked pay(Bill bill) {
+      return Effects.pay(bill);
+    }
+
+    @AssentUndo("pay")
+    void repay(Marked bill) {}
+
     @AssentValidate("add")
     void validate(Json payload) throws IOException {
       if (MAPPER.readTree(payload.toString()).path("op").asText().equals("refuse")) {

@@ -1,0 +1,193 @@
+package io.github.assenttx;
+
+import java.lang.reflect.Method;
+import java.lang.reflect.Type;
+import java.util.ArrayList;
+import java.util.HashSet;
+import java.util.LinkedHashMap;
+import java.util.LinkedHashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.stream.IntStream;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/**
+ * Finds a payload's unknown fields, with either version of Jackson. It does not model a type, because annotations, modules and custom
+ * deserializers can change any rule. It watches which properties Jackson skips, so a payload that fits is decoded once.
+ *
+ * <p>Jackson reports no skipped properties for a type that ignores or collects them. Older versions also report none for a type with an
+ * unwrapped property. Those types are open.
+ */
+final class JacksonInspector {
+  static final String ELEMENT = "[]";
+  static final String KEY = "*";
+
+  private static final String PROBE = "assent probe";
+  /** Limits the further decodings that find the paths of one payload's fields. */
+  private static final int MAX_LOOKUPS = 100;
+
+  private final Jackson jackson;
+  private final Map<Class<?>, Set<String>> writtenNames = new ConcurrentHashMap<>();
+  private final Map<Variant, Boolean> closed = new ConcurrentHashMap<>();
+
+  /** What differs between the versions. */
+  interface Jackson {
+    /** With {@code lenient}, a missing primitive is zero. No handler may get such a value. */
+    @Nullable Object read(String json, Type type, boolean lenient, Observer observer) throws Failure;
+
+    /** Returns the properties that Jackson writes for a class, including its type id. */
+    Set<String> writtenNames(Class<?> type);
+  }
+
+  interface Observer {
+    /** Sees a skipped property that is not null, and returns whether reading must fail there. */
+    boolean skipped(Site site, String name);
+  }
+
+  /**
+   * An object with a skipped property.
+   *
+   * @param owner the class that reads the object, which may be a builder
+   * @param trail the parser's way to the object. A parser cannot distinguish a map's keys from field names.
+   */
+  record Site(Class<?> owner, boolean builder, List<String> trail) {}
+
+  /** Jackson's exception, without the values that its message quotes. */
+  static final class Failure extends Exception {
+    private static final long serialVersionUID = 1L;
+
+    private final transient List<String> path;
+
+    /** {@code rejection} is the exception of the type's constructor, if there is one. Its message is the application's own text. */
+    Failure(List<String> path, @Nullable Class<?> expected, @Nullable Throwable rejection) {
+      super(describe(path.isEmpty() ? "it" : "'" + join(path) + "'", expected, rejection), null, false, false);
+      this.path = path;
+    }
+
+    private static String describe(String subject, @Nullable Class<?> expected, @Nullable Throwable rejection) {
+      if (expected == null) {
+        return subject + " is missing or invalid";
+      }
+      String invalid = "not a valid " + expected.getSimpleName();
+      if (rejection == null) {
+        return subject + " is missing, or " + invalid;
+      }
+      String why = isBuiltIn(expected) ? null : rejection.getMessage();
+      return subject + " is " + invalid + (why == null ? "" : " (" + why + ")");
+    }
+  }
+
+  /** A polymorphic type may have both open and closed subclasses. */
+  private record Variant(Type declared, Class<?> actual) {}
+
+  JacksonInspector(Jackson jackson) {
+    this.jackson = jackson;
+  }
+
+  Codec.Inspection inspect(String json, Type type) {
+    Map<Site, Set<String>> unknown = new LinkedHashMap<>();
+    Observer collector = (site, name) -> {
+      if (!writtenNames.computeIfAbsent(site.owner(), _ -> findWrittenNames(site)).contains(name)) {
+        unknown.computeIfAbsent(site, _ -> new LinkedHashSet<>()).add(name);
+      }
+      return false;
+    };
+    try {
+      Object value = jackson.read(json, type, false, collector);
+      boolean isClosed = value != null && closed.computeIfAbsent(new Variant(type, value.getClass()), _ -> probe(json, type));
+      return new Codec.Inspection(value, null, paths(json, type, unknown), isClosed);
+    } catch (Failure failure) {
+      // Jackson reports a record's skipped properties only once it has constructed the record.
+      readLeniently(json, type, collector);
+      return new Codec.Inspection(null, failure.getMessage(), paths(json, type, unknown), probe(json, type));
+    }
+  }
+
+  /** A client may share the type, and then sends what Jackson derives from getters such as {@code isFree}. Nothing is lost with those. */
+  private Set<String> findWrittenNames(Site site) {
+    Set<String> names = new HashSet<>();
+    Stream<Class<?>> types = site.builder() ? productsOf(site.owner()) : Stream.of(site.owner());
+    types.forEach(type -> names.addAll(jackson.writtenNames(type)));
+    return names;
+  }
+
+  /** The method that builds may have any name. */
+  private static Stream<Class<?>> productsOf(Class<?> builder) {
+    return Stream.concat(Stream.of(builder.getDeclaredMethods()), Stream.of(builder.getMethods()))
+        .filter(method -> method.getParameterCount() == 0).<Class<?>>map(Method::getReturnType).filter(type -> !isBuiltIn(type));
+  }
+
+  private static boolean isBuiltIn(Class<?> type) {
+    return type.getPackageName().startsWith("java.");
+  }
+
+  /** Returns whether Jackson reports a field that is added to the payload. */
+  private boolean probe(String json, Type type) {
+    Json payload = Json.parse(json);
+    if (!payload.isObject()) {
+      return false;
+    }
+    Map<String, Object> members = new LinkedHashMap<>(payload.members());
+    members.put(PROBE, true);
+    Set<String> seen = new HashSet<>();
+    readLeniently(Json.of(members).toString(), type, (_, name) -> seen.add(name) && name.equals(PROBE));
+    return seen.contains(PROBE);
+  }
+
+  private List<String> paths(String json, Type type, Map<Site, Set<String>> unknown) {
+    Set<String> paths = new LinkedHashSet<>();
+    List<Site> located = new ArrayList<>();
+    unknown.forEach((site, names) -> {
+      Site found = site.trail().isEmpty() ? site : located.stream().filter(known -> covers(known, site)).findAny().orElse(null);
+      if (found == null && located.size() < MAX_LOOKUPS) {
+        found = locate(json, type, site);
+        located.add(found);
+      }
+      if (found != null) {
+        String prefix = found.trail().isEmpty() ? "" : join(found.trail()) + ".";
+        names.forEach(name -> paths.add(prefix + name));
+      }
+    });
+    return List.copyOf(paths);
+  }
+
+  /** Replaces the map keys in a site's trail. Only an exception learns, as it unwinds, which objects are maps. */
+  private Site locate(String json, Type type, Site site) {
+    Failure failure = readLeniently(json, type, (other, _) -> other.equals(site));
+    // If a custom deserializer has caught the exception, any name may be a key.
+    List<String> path = failure != null ? failure.path : site.trail().stream().map(step -> step.equals(ELEMENT) ? step : KEY).toList();
+    return new Site(site.owner(), site.builder(), path);
+  }
+
+  private static boolean covers(Site located, Site site) {
+    List<String> path = located.trail();
+    return located.owner() == site.owner() && path.size() == site.trail().size()
+        && IntStream.range(0, path.size()).allMatch(i -> path.get(i).equals(KEY) || path.get(i).equals(site.trail().get(i)));
+  }
+
+  private @Nullable Failure readLeniently(String json, Type type, Observer observer) {
+    try {
+      jackson.read(json, type, true, observer);
+      return null;
+    } catch (Failure failure) {
+      return failure;
+    } catch (RuntimeException e) { // the application's code did not expect a zero, or the probe
+      return null;
+    }
+  }
+
+  /** Returns the step of a path for one of the references in Jackson's exception. {@code from} is an object or its class. */
+  static String step(@Nullable Object from, @Nullable String name) {
+    Class<?> type = from instanceof Class<?> c ? c : from == null ? Object.class : from.getClass();
+    return name == null ? ELEMENT : Map.class.isAssignableFrom(type) || Map.Entry.class.isAssignableFrom(type) ? KEY : name;
+  }
+
+  private static String join(List<String> path) {
+    StringBuilder text = new StringBuilder();
+    path.forEach(step -> text.append(text.isEmpty() || step.equals(ELEMENT) ? "" : ".").append(step));
+    return text.toString();
+  }
+}
