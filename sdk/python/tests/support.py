@@ -6,29 +6,14 @@ import socket
 import subprocess
 import threading
 import time
-import uuid
 from contextlib import ExitStack, contextmanager, suppress
 from socketserver import ThreadingMixIn
-from urllib.parse import urlsplit
 from wsgiref.simple_server import WSGIRequestHandler, WSGIServer, make_server
 
 import httpx2
 import psycopg
 
-
-@contextmanager
-def temporary_database():
-    dsn, name = os.environ["ASSENT_TEST_DSN"], f"python_{uuid.uuid4().hex}"
-    url = urlsplit(dsn)._replace(scheme="postgresql", path=f"/{name}").geturl()
-    with psycopg.connect(dsn, autocommit=True) as server:
-        server.execute(f"CREATE DATABASE {name}")
-        try:
-            yield url
-        finally:
-            with psycopg.connect(url, autocommit=True) as db:
-                for (gid,) in db.execute("SELECT gid FROM pg_prepared_xacts WHERE database = %s", [name]).fetchall():
-                    db.execute(f"ROLLBACK PREPARED '{gid}'")
-            server.execute(f"DROP DATABASE {name} WITH (FORCE)")
+from assent_tx.testing import temporary_database as temporary_database
 
 
 def driver_url(url, driver):

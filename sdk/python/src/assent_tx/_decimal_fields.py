@@ -11,7 +11,7 @@ from typing import Any
 type Schema = Mapping[str, Any]
 """A node of a pydantic core schema."""
 
-_RAW_VALIDATORS = ("function-before", "function-wrap", "function-plain")
+RAW_VALIDATORS = ("function-before", "function-wrap", "function-plain")
 _MAY_HAVE_FRACTIONS = (Decimal, dict, list)
 _MAX_MEMBERS = 256  # remembered at one position, because the keys of a dict come from payloads
 
@@ -41,7 +41,7 @@ class _Positions:
         if key not in self._known:
             visited: set[str] = set()
             alternatives = [each for node in nodes for each in self._alternatives(node, visited)]
-            self._known[key] = Position(self, alternatives, is_raw=not visited.isdisjoint(_RAW_VALIDATORS))
+            self._known[key] = Position(self, alternatives, is_raw=not visited.isdisjoint(RAW_VALIDATORS))
         return self._known[key]
 
     def _alternatives(self, node: Any, visited: set[str]) -> Iterator[Schema]:
@@ -66,7 +66,7 @@ class Position:
         self._positions, self._nodes, self._is_raw = positions, nodes, is_raw
         types = {node["type"] for node in nodes}
         self._is_decimal = "decimal" in types and not types & {"str", "any"}
-        self._tags = [dict(_tags(node)) for node in nodes]
+        self._tags = [dict(tags_of(node)) for node in nodes]
         self._has_tags = any(self._tags)
         self._last_index = max(map(_last_index, nodes), default=0)
         self._members: dict[str, Position] = {}
@@ -121,14 +121,14 @@ def _fractions(value: Any) -> Iterator[Decimal]:
             yield from _fractions(item)
 
 
-def _fields(node: Schema) -> Iterator[tuple[str, Schema]]:
+def fields_of(node: Schema) -> Iterator[tuple[str, Schema]]:
     fields = node.get("fields", ())
     yield from fields.items() if isinstance(fields, dict) else ((field["name"], field) for field in fields)
 
 
-def _tags(node: Schema) -> Iterator[tuple[str, list[Any]]]:
+def tags_of(node: Schema) -> Iterator[tuple[str, list[Any]]]:
     """Find the Literal fields, each with its values."""
-    for name, field in _fields(node):
+    for name, field in fields_of(node):
         schema = field["schema"]["schema"] if field["schema"]["type"] == "default" else field["schema"]
         if tags := [getattr(tag, "value", tag) for tag in schema.get("expected", ())]:
             yield name, tags
@@ -137,7 +137,7 @@ def _tags(node: Schema) -> Iterator[tuple[str, list[Any]]]:
 def _member(node: Schema, key: str) -> Iterator[Schema]:
     if "values_schema" in node:
         yield node["values_schema"]
-    for name, field in _fields(node):
+    for name, field in fields_of(node):
         alias = field.get("validation_alias")
         if key in (name, alias) or (isinstance(alias, list) and [key] in (alias, *alias)):
             yield field

@@ -13,6 +13,11 @@ def new_id() -> str:
     return id_at(time.time())
 
 
+def time_of(id: str) -> float:
+    """Return the Unix time of a valid id."""
+    return int(id[:8] + id[9:13], 16) / 1000
+
+
 def id_at(seconds: float, like: str | None = None, key: str | None = None) -> str:
     """Return an id with the given Unix time, and the home shard of an idempotency key or of the id `like`."""
     ms, random = f"{int(seconds * 1000):012x}", os.urandom(10).hex()

@@ -7,7 +7,8 @@ import operator
 import re
 import secrets
 import sys
-from collections.abc import Callable, Mapping
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping
 from datetime import date, time
 from decimal import Decimal
 from enum import Enum
@@ -35,6 +36,8 @@ def _simplify(value: Any) -> Any:
     if hasattr(value, "model_dump"):
         return value.model_dump(by_alias=True)
     if core := sys.modules.get("pydantic_core"):  # for values that were taken from a model
+        if isinstance(value, set | frozenset | deque | Iterator):
+            dumps(value := list(value))  # pydantic would mask the secrets among the items without an error
         try:
             return core.to_jsonable_python(value)
         except core.PydanticSerializationError:

@@ -52,7 +52,7 @@ class CommitOptions(TypedDict, total=False):
     locks: Locks
     """Keys of the deciding service. Transactions that lock them see all of the work or none. Default: no keys."""
     timeout: Duration
-    """Bounds the time until the local commit. Default: 10 s."""
+    """Bounds the time until the local commit. Default: 10 s, plus the timeouts of the actions that have an undo."""
     idle_timeout: Duration
     """How long the other services wait for an application that has died. Default: 10 s."""
     deadline: Duration

@@ -12,8 +12,10 @@ from decimal import Decimal
 from typing import Any
 
 from ._decimal_fields import Position, Unquoted
+from ._errors import UsageError
 
 _SCALARS = frozenset({str, int, float, bool, type(None)})
+_MASK = "**********"
 _NOT_VALIDATING = ("metadata", "serialization")
 
 
@@ -25,18 +27,40 @@ def dump(model: Any) -> Any:
     return _unquote(serialize(model, mode="json", by_alias=True), serialize(model, by_alias=True))
 
 
+def _text_of(value: Any) -> str:
+    """Return a value's text. For a secret, that is what JSON mode writes in its place."""
+    return _MASK if (text := str(value)) == f"b'{_MASK}'" else text
+
+
+def _check_unmasked(written: Any, original: Any) -> None:
+    """Fail if a secret was written as its mask. Revealing it instead would put it into the coordinator's log."""
+    if not hasattr(original, "get_secret_value") or written not in (_MASK, str(original), ""):
+        return
+    secret = original.get_secret_value()
+    if written != (secret.decode(errors="replace") if isinstance(secret, bytes) else str(secret)):
+        raise UsageError(
+            f"a {type(original).__name__} would be sent as its mask: exclude the field, or give it a serializer that "
+            "calls get_secret_value() if the coordinator may store the secret"
+        )
+
+
 def _unquote(written: Any, original: Any) -> Any:
     if isinstance(original, Decimal) and written == str(original):
         return original
+    if isinstance(written, str):
+        _check_unmasked(written, original)
     if isinstance(written, dict) and isinstance(original, dict):
         if written.keys() != original.keys():
+            for key in original:
+                if (mask := _text_of(key)) in written:
+                    _check_unmasked(mask, key)
             original = {str(getattr(key, "value", key)): value for key, value in original.items()}
         return {
             name: value if type(source := original.get(name)) in _SCALARS else _unquote(value, source)
             for name, value in written.items()
         }
     if isinstance(written, list) and isinstance(original, set | frozenset):
-        by_text = {str(item): item for item in original}
+        by_text = {_text_of(item): item for item in original}
         return [_unquote(item, by_text.get(str(item))) for item in written]
     if isinstance(written, list) and isinstance(original, list | tuple | deque) and len(written) == len(original):
         return list(map(_unquote, written, original, strict=False))

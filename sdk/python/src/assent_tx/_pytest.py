@@ -6,7 +6,7 @@ from unittest import TestCase
 
 import pytest
 
-from .testing import Coordinator
+from .testing import Coordinator, temporary_database
 
 _prepared = pytest.StashKey[set[str]]()  # the aliases of the databases that have a table of holds
 
@@ -16,6 +16,13 @@ def assent_coordinator() -> Iterator[Coordinator]:
     """A running coordinator. Pass its `url` to clients and participants."""
     with Coordinator() as coordinator:
         yield coordinator
+
+
+@pytest.fixture(scope="session")
+def assent_database() -> Iterator[str]:
+    """The URL of an empty database on the PostgreSQL server in ASSENT_TEST_DSN. It lasts as long as the coordinator."""
+    with temporary_database() as url:
+        yield url
 
 
 @pytest.fixture

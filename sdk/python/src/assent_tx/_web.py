@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping, MutableMapping
 from contextlib import AbstractAsyncContextManager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import Any
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
@@ -37,12 +37,20 @@ class Request:
 class Response:
     status: int
     body: bytes
-    identity: str = ""  # distinguishes the service from a program that takes over its address
+    extra_headers: Mapping[str, str] = field(default_factory=dict)
+    closes: bool = False  # the connection should end after this response
 
-    def headers(self) -> dict[str, str]:
-        challenge = {"www-authenticate": "Assent-Signature"} if self.status == 401 else {}
-        echo = {"assent-identity": self.identity} if self.identity else {}
-        return {"content-type": "application/json", "content-length": str(len(self.body)), **challenge, **echo}
+    def with_headers(self, headers: Mapping[str, str]) -> Response:
+        return Response(self.status, self.body, {**self.extra_headers, **headers}, self.closes)
+
+    def headers(self, *, may_close: bool = False) -> dict[str, str]:
+        """`may_close` permits the header Connection, which WSGI and HTTP/2 forbid."""
+        headers = {"content-type": "application/json", "content-length": str(len(self.body)), **self.extra_headers}
+        if self.status == 401:
+            headers["www-authenticate"] = "Assent-Signature"
+        if self.closes and may_close:
+            headers["connection"] = "close"
+        return headers
 
 
 class HTTPError(Exception):
@@ -72,6 +80,10 @@ def wsgi(serve: Callable[[Request], Response]) -> WSGIApplication:
     return application
 
 
+def is_http1(scope: Mapping[str, Any]) -> bool:
+    return scope.get("http_version") in ("1.0", "1.1")
+
+
 def asgi(
     serve: Callable[[Request], Awaitable[Response]], lifespan: Callable[[], AbstractAsyncContextManager[None]]
 ) -> ASGIApplication:
@@ -88,7 +100,8 @@ def asgi(
             query = scope["query_string"].decode("latin-1")
             peer = (scope.get("client") or [""])[0]
             response = await serve(Request(scope["method"], scope["path"], query, headers, bytes(body), peer))
-            fields = [(name.encode(), value.encode()) for name, value in response.headers().items()]
+            headers = response.headers(may_close=is_http1(scope))
+            fields = [(name.encode(), value.encode()) for name, value in headers.items()]
             await send({"type": "http.response.start", "status": response.status, "headers": fields})
             await send({"type": "http.response.body", "body": response.body})
 

@@ -7,12 +7,24 @@ import sys
 
 import uvicorn
 from effects import ADAPTERS, check, finish
+from pydantic import BaseModel
 
-from assent_tx import Participant
+from assent_tx import Declined, ExternalCall, Participant, Refusal
 
 PORT = int(os.environ["PORT"])
 FEATURES = json.dumps(
-    {"features": ["forget", "incarnations", "one_cluster", "external", "shared_pool", "codes", "positions"]}
+    {
+        "features": [
+            "forget",
+            "incarnations",
+            "one_cluster",
+            "external",
+            "shared_pool",
+            "codes",
+            "positions",
+            "contracts",
+        ]
+    }
 )
 
 effects = ADAPTERS[sys.argv[1]](pool_size=10)
@@ -33,6 +45,59 @@ def charge(payload, call):
 def refund(payload, result, call):
     assert result == {"key": call.do_key, "marker": payload["marker"]}
     assert call.idempotency_key != call.do_key
+
+
+class Address(BaseModel):
+    city: str
+
+
+class Line(BaseModel):
+    sku: str
+
+
+class Price(BaseModel):
+    cents: int
+
+
+class Notes(BaseModel, extra="ignore"):
+    text: str | None = None
+
+
+class Marked(BaseModel):
+    marker: str
+
+
+class Bill(Marked):
+    amount: int
+    address: Address | None = None
+    lines: list[Line] = []
+    prices: dict[str, Price] = {}
+    notes: Notes | None = None
+
+
+@service.action(timeout=7)
+@service.operation
+def bill(db: object, payload: Bill) -> None:
+    effects.add(db, payload.marker, 1)
+
+
+@bill.undo
+def cancel(db: object, payload: Marked, result: None) -> None:
+    effects.add(db, payload.marker, -1)
+
+
+@service.external_action
+def pay(payload: Bill, call: ExternalCall) -> Marked:
+    if payload.amount < 0:
+        raise Declined("the card was declined", code="card_declined")
+    if payload.amount == 0:
+        raise Refusal("there is nothing to pay")
+    return Marked(marker=payload.marker)
+
+
+@pay.undo
+def pay_back(payload: Marked, result: Marked, call: ExternalCall) -> None:
+    pass
 
 
 if sys.argv[1] == "django":

@@ -1,0 +1,294 @@
+"""Finds the unknown fields of a payload: those that its pydantic type would drop.
+
+A `Shape` describes what a core schema accepts at one place in a payload. The search visits each place once, with all
+the values that are there, so the lines of an order cost one set operation and not one call each.
+
+If in doubt, a field is known. So a place is open if the user's code gets its raw value, as a before validator does, and
+a union knows the fields of every choice that may have taken the value. The converted payload usually shows which did.
+
+Pydantic's own `extra="forbid"` cannot do this job. It would override the types that state a policy, reject a null and
+a computed field, and change which choice a union takes.
+
+Shapes are built on first use, because schemas can be recursive. Threads may repeat that work, which is harmless.
+"""
+
+from collections import defaultdict, deque
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import cached_property
+from itertools import chain, repeat
+from typing import Any
+
+from ._decimal_fields import RAW_VALIDATORS, Schema, fields_of, tags_of
+
+UNCONVERTED: Any = object()
+"""Stands for the converted value where it is missing, or may no longer correspond to the JSON value."""
+
+type _Values = list[Any]
+type _Place = tuple[Shape, str, _Values, _Values | None]
+"""A shape, its path, the JSON values there, and what each was converted to, if a union may need that."""
+
+_OBJECTS = ("model-fields", "dataclass-args", "typed-dict")
+_ARRAYS = ("list", "tuple", "named-tuple", "set", "frozenset", "deque", "generator")
+_ANY: Schema = {"type": "any"}
+
+
+def shape_of(schema: Schema) -> Shape:
+    return _Shapes(schema).of([schema])
+
+
+class _Choice:
+    """One way to read an object or an array. `owner` is the node of the model or dataclass that has the fields."""
+
+    def __init__(self, node: Schema, owner: Schema, *, is_raw: bool, is_altered: bool):
+        self.is_altered = is_altered  # the user's code may have replaced or rearranged the converted value
+        self._node, self._class = node, owner.get("cls")
+        self.is_raw = is_raw or node["type"] == "any"
+        self.takes_array = self.is_raw or node["type"] in _ARRAYS
+        self.takes_object = self.is_raw or node["type"] not in _ARRAYS
+        has_fields = node["type"] in _OBJECTS and not is_raw
+        config = (owner or node).get("config", {})
+        policy = config.get("extra_fields_behavior")
+        self.is_open = not has_fields or policy in ("ignore", "allow") or node.get("extra_behavior") == "allow"
+        self.others: Schema = _ANY if self.is_raw else node.get("values_schema") or node.get("extras_schema") or _ANY
+        self.members: dict[str, tuple[str, Schema]] = {}  # the attribute and the schema, by the name in JSON
+        self.computed: set[str] = set()  # a sender with the same type includes them, and they are not lost
+        self._tags = dict(tags_of(node)) if has_fields else {}
+        if not has_fields:
+            return
+        for attribute, field in fields_of(node):
+            for name, *rest in _paths(attribute, field, config):
+                is_partly_read = rest or name in self.members
+                self.members[name] = attribute, _ANY if is_partly_read else field["schema"]
+        for computed in node.get("computed_fields", ()):
+            self.computed |= {computed["property_name"], computed.get("alias", computed["property_name"])}
+
+    def items(self) -> list[Schema]:
+        """Return the schemas of an array's elements. The last one also applies to all further elements."""
+        if self.is_raw or self._node.get("variadic_item_index"):
+            return [_ANY]
+        items = self._node.get("items_schema") or [field["schema"] for _, field in fields_of(self._node)] or _ANY
+        return items if isinstance(items, list) else [items]
+
+    def may_have_taken(self, value: Any, converted: Any) -> bool:
+        if not (self.takes_object if isinstance(value, dict) else self.takes_array):
+            return False
+        if converted is not UNCONVERTED and not self.is_altered:
+            if self._class:
+                return type(converted) is self._class
+            if isinstance(value, dict) and not self.is_raw and not self._fits_mapping(value, converted):
+                return False
+        return all(value[name] in allowed for name, allowed in self._tags.items() if name in value)
+
+    def _fits_mapping(self, value: dict[str, Any], converted: Any) -> bool:
+        if not isinstance(converted, Mapping):
+            return False
+        taken = {attribute for name, (attribute, _) in self.members.items() if name in value}
+        if self._node["type"] != "typed-dict":
+            return len(converted) == len(value)
+        return taken <= converted.keys() and (self.is_open or converted.keys() <= self._node["fields"].keys())
+
+
+def _paths(attribute: str, field: Schema, config: Schema) -> list[list[Any]]:
+    """Return the places from which a field can take its value. An `AliasPath` has several steps."""
+    alias = field.get("validation_alias") if config.get("validate_by_alias", True) else None
+    if alias is None:
+        return [[attribute]]
+    paths = [[alias]] if isinstance(alias, str) else alias if isinstance(alias[0], list) else [alias]
+    return [*paths, [attribute]] if config.get("validate_by_name") and [attribute] not in paths else paths
+
+
+def _is_pydantics(validator: Schema) -> bool:
+    """Whether a validator is pydantic's own, such as that of a defaultdict, which reads no members."""
+    function = validator["function"]["function"]
+    return str(getattr(getattr(function, "func", function), "__module__", "")).startswith("pydantic.")
+
+
+class _Shapes:
+    """Keeps one shape for each set of choices, so that a recursive schema has finitely many."""
+
+    def __init__(self, schema: Schema):
+        self._definitions = {each["ref"]: each for each in schema.get("definitions", ())}
+        self._choices: dict[int, list[_Choice]] = {}  # by the node's identity, which lasts because the schema is kept
+        self._known: dict[frozenset[_Choice], Shape] = {}
+        self._schema = schema
+        self.has_unions = _has_unions(schema)
+
+    def of(self, nodes: Iterable[Schema]) -> Shape:
+        choices = []
+        for node in nodes:
+            if id(node) not in self._choices:
+                self._choices[id(node)] = list(self._unwrap(node, {}, False, False))
+            choices += self._choices[id(node)]
+        return self.among(frozenset(choices))
+
+    def among(self, choices: frozenset[_Choice]) -> Shape:
+        return self._known.get(choices) or self._known.setdefault(choices, Shape(self, choices))
+
+    def _unwrap(self, node: Any, owner: Schema, is_raw: bool, is_altered: bool) -> Iterator[_Choice]:
+        """Look through references, validators and unions. A scalar yields nothing."""
+        node = node[0] if isinstance(node, tuple) else node  # a choice with a label
+        kind = node["type"]
+        if kind in ("model", "dataclass") and not node.get("root_model"):
+            owner = node
+        is_raw |= kind in RAW_VALIDATORS and not _is_pydantics(node)
+        is_raw |= bool(node.get("custom_init")) or callable(node.get("discriminator"))
+        is_raw |= node.get("on_error", "raise") != "raise"  # the type says that it may discard the value
+        is_altered |= kind in ("function-after", "function-wrap", "chain") or bool(node.get("post_init"))
+        if kind in _OBJECTS or kind in _ARRAYS or "values_schema" in node:
+            yield _Choice(node, owner, is_raw=is_raw, is_altered=is_altered)
+            return
+        inner = node.get("choices") or node.get("steps", [])[:1]
+        if "schema_ref" in node:
+            inner = [self._definitions[node["schema_ref"]]]
+        elif kind != "json" and (only := node.get("schema") or node.get("json_schema") or node.get("lax_schema")):
+            inner = [only]
+        for each in inner.values() if isinstance(inner, dict) else inner:
+            yield from self._unwrap(each, owner, is_raw, is_altered)
+        if not inner and (is_raw or kind in ("any", "dict", "function-plain")):
+            yield _Choice(_ANY, {}, is_raw=True, is_altered=is_altered)
+
+
+def _has_unions(node: Any) -> bool:
+    if isinstance(node, dict):
+        return "choices" in node or any(map(_has_unions, node.values()))
+    return isinstance(node, list | tuple) and any(map(_has_unions, node))
+
+
+class Shape:
+    """The choices that can apply at one place in a payload."""
+
+    def __init__(self, shapes: _Shapes, choices: frozenset[_Choice]):
+        self._shapes, self._choices = shapes, choices
+        self._objects = [choice for choice in choices if choice.takes_object]
+        self._arrays = [choice for choice in choices if choice.takes_array]
+        self._is_open = any(choice.is_open for choice in self._objects)
+        self._names = {name for choice in self._objects for name in (*choice.members, *choice.computed)}
+        self._is_altered = any(choice.is_altered for choice in choices)
+        self._can_drop = any(not choice.is_raw for choice in choices)
+
+    def is_closed(self) -> bool:
+        """Whether the payload itself, or each element of an array, can have unknown fields."""
+        top = self._elements[-1] if self._arrays and not self._objects else self
+        return bool(top._objects) and not top._is_open
+
+    def reads(self, name: str) -> bool:
+        """Whether every choice has a field that takes this member."""
+        return bool(self._objects) and all(name in choice.members for choice in self._objects)
+
+    def unknown_fields(self, payload: Any, converted: Any = UNCONVERTED) -> list[str]:
+        """Return the sorted paths of a payload's unknown fields. The payload need not be valid."""
+        found: set[str] = set()
+        places: list[_Place] = [(self, "", [payload], [converted] if self._shapes.has_unions else None)]
+        while places:
+            shape, path, values, results = places.pop()
+            for narrowed, alike, converted_alike in shape._by_choice(values, results):
+                if narrowed._objects:
+                    places += narrowed._visit_objects(path, alike, converted_alike, found)
+                if narrowed._arrays:
+                    places += narrowed._visit_arrays(path, alike, converted_alike)
+        return sorted(found)
+
+    def without_keys(self, location: Sequence[str | int], payload: Any) -> Iterator[str]:
+        """Yield the steps of an error's location, with `*` for each key of a map, because keys are data."""
+        shape, value = self, payload
+        for step in location:
+            is_key = False
+            if isinstance(value, dict) and step in value:
+                is_key = step not in shape._names and any(not each.is_raw and each.is_open for each in shape._objects)
+                shape, value = shape._member(str(step)), value[step]
+            elif isinstance(value, list) and isinstance(step, int) and step < len(value):
+                shape, value = shape._elements[min(step, len(shape._elements) - 1)], value[step]
+            yield "*" if is_key else str(step)
+
+    def _member(self, name: str | None) -> Shape:
+        return self._shapes.of(each.members[name][1] if name in each.members else each.others for each in self._objects)
+
+    @cached_property
+    def _nested(self) -> list[tuple[str, str | None, Shape]]:
+        """The members that can hold unknown fields, each with its attribute if all choices agree on that."""
+        nested = []
+        for name in self._names:
+            knowing = [each.members[name] for each in self._objects if name in each.members]
+            shape = self._member(name) if self._is_open else self._shapes.of(schema for _, schema in knowing)
+            attributes = {attribute for attribute, _ in knowing}
+            if shape._can_drop:
+                nested.append((name, attributes.pop() if len(attributes) == 1 else None, shape))
+        return nested
+
+    @cached_property
+    def _others(self) -> Shape:
+        return self._member(None)
+
+    @cached_property
+    def _elements(self) -> list[Shape]:
+        lists = [choice.items() for choice in self._arrays]
+        count = max(map(len, lists), default=1)
+        return [self._shapes.of(items[min(index, len(items) - 1)] for items in lists) for index in range(count)]
+
+    def _by_choice(self, values: _Values, results: _Values | None) -> Iterator[tuple[Shape, _Values, _Values | None]]:
+        """Group the values by the choices that may have taken them."""
+        results = results and list(map(_without_root, results))
+        if len(self._choices) == 1:
+            yield self, values, None if self._is_altered else results
+            return
+        groups: dict[frozenset[_Choice], tuple[_Values, _Values]] = defaultdict(lambda: ([], []))
+        for value, result in zip(values, results or repeat(UNCONVERTED), strict=False):
+            if isinstance(value, dict | list):
+                group = groups[frozenset([each for each in self._choices if each.may_have_taken(value, result)])]
+                group[0].append(value)
+                group[1].append(result)
+        for choices, (alike, converted) in groups.items():
+            shape = self._shapes.among(choices)
+            yield shape, alike, None if shape._is_altered else converted
+
+    def _visit_objects(self, path: str, values: _Values, results: _Values | None, found: set[str]) -> Iterator[_Place]:
+        objects, results = _only(dict, values, results)
+        prefix = f"{path}." if path else ""
+        if not self._is_open and not self._names.issuperset(chain.from_iterable(objects)):
+            members = chain.from_iterable(each.items() for each in objects)
+            found.update(prefix + name for name, value in members if value is not None and name not in self._names)
+        for name, attribute, shape in self._nested if objects else ():
+            converted = results and attribute and [_attribute(result, attribute) for result in results]
+            yield shape, prefix + name, [each.get(name) for each in objects], converted or None
+        if self._is_open and objects and self._others._can_drop:
+            others = [value for each in objects for name, value in each.items() if name not in self._names]
+            pairs = zip(objects, results, strict=True) if results and not self._names else ()
+            yield self._others, prefix + "*", others, [item for pair in pairs for item in _items(*pair)] or None
+
+    def _visit_arrays(self, path: str, values: _Values, results: _Values | None) -> Iterator[_Place]:
+        arrays, results = _only(list, values, results)
+        for index, shape in enumerate(self._elements if arrays else ()):
+            if shape._can_drop:
+                part = slice(index, None if index == len(self._elements) - 1 else index + 1)
+                pairs = zip(arrays, results, strict=True) if results else ()
+                converted = [item for pair in pairs for item in _items(*pair)[part]]
+                yield shape, path + "[]", [item for each in arrays for item in each[part]], converted or None
+
+
+def _only(kind: type, values: _Values, results: _Values | None) -> tuple[_Values, _Values | None]:
+    kept = [value for value in values if type(value) is kind]
+    if results and len(kept) < len(values):
+        results = [result for value, result in zip(values, results, strict=True) if type(value) is kind]
+    return kept, results
+
+
+def _without_root(result: Any) -> Any:
+    while getattr(type(result), "__pydantic_root_model__", False):
+        result = result.root
+    return result
+
+
+def _attribute(result: Any, name: str) -> Any:
+    """Return a field's value without running a property, or the warning of a deprecated field."""
+    if isinstance(result, dict):
+        return result.get(name, UNCONVERTED)
+    if hasattr(result, "__dict__"):
+        return vars(result).get(name, UNCONVERTED)
+    return getattr(result, name, UNCONVERTED)
+
+
+def _items(value: dict[str, Any] | list[Any], result: Any) -> _Values:
+    """Return what each element of an array, or each value of a map, was converted to."""
+    if isinstance(result, dict | list | tuple | deque) and len(result) == len(value):
+        return list(result.values() if isinstance(result, dict) else result)
+    return [UNCONVERTED] * len(value)
