@@ -1,5 +1,6 @@
 package io.github.assenttx.integration;
 
+import io.github.assenttx.Declined;
 import io.github.assenttx.ExternalCall;
 import io.github.assenttx.Lock;
 import io.github.assenttx.Refusal;
@@ -196,12 +197,14 @@ class Ledger {
       try {
         return provider.charge(payment.card(), payment.cents(), call.idempotencyKey());
       } catch (CardDeclined e) {
-        throw new Refusal("card declined");
+        throw Declined.withCode("card_declined", "card declined");
       }
     }
 
+    record Refund() {}
+
     @AssentUndo("charge")
-    public void refund(Payment payment, ExternalCall call) {
+    public void refund(Refund refund, ExternalCall call) {
       provider.refund(call.result(String.class), call.idempotencyKey());
     }
   }
