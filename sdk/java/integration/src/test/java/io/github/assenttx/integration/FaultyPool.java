@@ -63,6 +63,9 @@ final class FaultyPool extends DelegatingDataSource implements AutoCloseable {
   public Connection getConnection() throws SQLException {
     Connection connection = super.getConnection();
     return (Connection) proxy(Connection.class, (self, method, arguments) -> {
+      if (method.getName().equals("unwrap") && arguments[0] == Connection.class) {
+        return self; // so that the SDK's own statements are seen too
+      }
       Object result = invoke(connection, method, arguments);
       return result instanceof Statement statement
           ? watch(connection, statement, method.getReturnType(), arguments == null ? "" : String.valueOf(arguments[0])) : result;
@@ -74,6 +77,9 @@ final class FaultyPool extends DelegatingDataSource implements AutoCloseable {
     return proxy(type, (self, method, arguments) -> {
       if (method.getName().equals("getWarnings") && warnAt != null && sql.indexOf(warnAt) >= 0) {
         return new SQLWarning("canceling wait for synchronous replication due to user request", "01000");
+      }
+      if (method.getName().equals("addBatch") && arguments != null) {
+        sql.append(arguments[0]).append("; ");
       }
       if (!method.getName().startsWith("execute")) {
         return invoke(statement, method, arguments);

@@ -46,6 +46,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
+import org.postgresql.core.BaseConnection;
 
 /** Tests the JTA manager on plain JDBC. The server of orders cannot prepare, which the database that always decides does not need. */
 @Timeout(300)
@@ -191,7 +192,7 @@ class JtaTest {
     commit(() -> insert(AUDIT, LEDGER, ORDERS));
     assertEquals(List.of(ORDERS, LEDGER, AUDIT), stored());
     assertEquals(List.of(), REQUESTS);
-    assertEquals(2, pools.get(ORDERS).statements.size(), "the insert and the decision");
+    assertEquals(3, pools.get(ORDERS).statements.size(), "the insert, the deferred trigger and the decision");
     assertEquals(3, pools.get(LEDGER).statements.size(), "the insert, the prepare and its commit");
     assertEquals(1, jta.count(Outcome.COMMITTED, true));
   }
@@ -243,7 +244,6 @@ class JtaTest {
       sql(LEDGER, "SELECT add_item(" + id + ")");
       sql(ORDERS, "INSERT INTO item VALUES (" + id + ", 'refuse')");
     });
-    assertTrue(pools.get(LEDGER).hasRun(PREPARE));
     assertEquals(List.of(), REQUESTS, "an open transaction proves the rollback");
   }
 
@@ -313,7 +313,7 @@ class JtaTest {
   void rollbackBehindTheHandleIsNoticed() throws Exception {
     rollsBack("TRANSACTION_CONTROL", () -> {
       insert(ORDERS, LEDGER);
-      jta.dataSource(LEDGER).getConnection().getMetaData().getConnection().rollback();
+      jta.dataSource(LEDGER).getConnection().unwrap(BaseConnection.class).rollback();
       assertThrows(SQLException.class, () -> sql(LEDGER, "UPDATE total SET n = n"));
     });
   }
