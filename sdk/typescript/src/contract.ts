@@ -26,6 +26,7 @@ type Validation<Output> =
       }[];
     };
 
+type Outcome = Validation<unknown> | { thrown: unknown };
 type Issues = NonNullable<Validation<unknown>["issues"]>;
 
 /** A payload that its schema cannot decode, or that has fields which the schema would drop. */
@@ -115,15 +116,16 @@ export class Contract {
   }
 
   /** An error waits for `input`, because a duplicate call needs no payload. */
-  async #validate(payload: unknown): Promise<Validation<unknown> | { thrown: unknown }> {
+  #validate(payload: unknown): Outcome | Promise<Outcome> {
     try {
-      return await this.#schema["~standard"].validate(payload);
+      const result = this.#schema["~standard"].validate(payload);
+      return "then" in result ? Promise.resolve(result).catch((thrown: unknown) => ({ thrown })) : result;
     } catch (thrown) {
       return { thrown };
     }
   }
 
-  #decoded(payload: unknown, result: Validation<unknown> | { thrown: unknown }): Decoded {
+  #decoded(payload: unknown, result: Outcome): Decoded {
     if ("thrown" in result) return { ...failing(result.thrown), isChecked: this.#shape?.isClosed };
     if (result.issues) return { ...undecodable(this.#rejection(result.issues)), isChecked: this.#shape?.isClosed };
     const findings = this.#shape?.examine(payload, result.value);

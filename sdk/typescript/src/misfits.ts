@@ -23,7 +23,7 @@ export function policyOf({ headers }: IncomingCall): Policy {
 
 /** Returns the answer that sends a call to another instance, if one of its payloads requires that. */
 export function decline({ onMisfit, ignored }: Policy, payloads: Decoded[]): Answer | undefined {
-  if (onMisfit !== "decline") return undefined;
+  if (onMisfit !== "decline" || !payloads.some(({ misfit }) => misfit)) return undefined;
   const misfits = payloads
     .flatMap(({ misfit }) => misfit ?? [])
     .filter(({ unknown }) => unknown.length === 0 || tokensOf(unknown).some((token) => !ignored.includes(token)));
@@ -50,5 +50,5 @@ export function withFieldHeaders(answer: Answer, { misfit, isChecked }: Decoded,
   if (isChecked && onMisfit !== "drop") headers["assent-fields"] = "checked";
   if (misfit?.unknown.length && onMisfit !== "refuse")
     headers["assent-dropped-fields"] = tokensOf(misfit.unknown).slice(0, MAX_DROPPED_FIELDS).join();
-  return { ...answer, headers };
+  return { status: answer.status, body: answer.body, headers };
 }

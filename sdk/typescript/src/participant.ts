@@ -251,8 +251,8 @@ export class Participant<Db> {
   }
 
   readonly #serve: Serve = async (read) => {
-    const answer = await this.#answer(read);
-    return { ...answer, headers: answer.headers ? { ...this.#headers, ...answer.headers } : this.#headers };
+    const { status, body, headers } = await this.#answer(read);
+    return { status, body, headers: headers ? Object.assign({}, this.#headers, headers) : this.#headers };
   };
 
   async #answer(read: () => Promise<IncomingCall>): Promise<Answer> {

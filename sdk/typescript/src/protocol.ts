@@ -149,7 +149,7 @@ async function serveAction<Db>(
         cannotUndo(error, decoded) ?? { status: 500, body: stringify({ error: "the call failed: see the participant's log" }) }
       );
     });
-    service.externalCalls.add(answer.then(call.delivered), action.timeoutMs!);
+    service.externalCalls.add(answer, call.delivered, action.timeoutMs!);
     return phase === "do" ? withFieldHeaders(await answer, decoded, policy) : answer;
   }
 

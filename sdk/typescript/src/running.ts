@@ -1,8 +1,15 @@
 import { Deadline, ignore } from "./deadline.js";
 
+interface RunningCall {
+  answer: Promise<unknown>;
+  delivered(): Promise<unknown>;
+  /** When the coordinator stops waiting. */
+  deadline: Deadline;
+}
+
 /** The external calls in progress. A response that a shutdown cuts off would leave a charge in doubt. */
 export class RunningCalls {
-  readonly #calls = new Map<Promise<unknown>, Deadline>();
+  readonly #calls = new Set<RunningCall>();
   #isDraining = false;
 
   /** Whether new calls must go to another instance. */
@@ -10,15 +17,19 @@ export class RunningCalls {
     return this.#isDraining;
   }
 
-  /** Adds a call, for which the coordinator waits at most `timeoutMs`. */
-  add(delivered: Promise<unknown>, timeoutMs: number): void {
-    const ended: Promise<unknown> = delivered.catch(ignore).then(() => this.#calls.delete(ended));
-    this.#calls.set(ended, new Deadline(timeoutMs));
+  /** Adds a call until its answer is ready. */
+  add(answer: Promise<unknown>, delivered: () => Promise<unknown>, timeoutMs: number): void {
+    const call = { answer, delivered, deadline: new Deadline(timeoutMs) };
+    const remove = (): boolean => this.#calls.delete(call);
+    this.#calls.add(call);
+    answer.then(remove, remove);
   }
 
-  /** Waits until each call has ended or timed out. */
+  /** Waits until each call's response is delivered, or the call has timed out. */
   async drain(): Promise<void> {
     this.#isDraining = true;
-    await Promise.all([...this.#calls].map(([ended, deadline]) => deadline.race(ended)));
+    await Promise.all(
+      [...this.#calls].map(({ answer, delivered, deadline }) => deadline.race(answer.then(delivered).catch(ignore))),
+    );
   }
 }

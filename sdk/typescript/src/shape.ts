@@ -44,6 +44,7 @@ export class Shape {
   readonly #root: Level | null;
   /** Whether an object that states no policy drops other fields. Valibot and ArkType describe one that keeps them alike. */
   readonly #alwaysDrops: boolean;
+  readonly #forbidsOthers: boolean;
   /** Whether the output is known to have the payload's structure. */
   #mirrors: boolean;
 
@@ -65,6 +66,7 @@ export class Shape {
       arktype: { fallback: ({ base }: { base: unknown }) => base },
     };
     const document = jsonSchema!.input({ target: "draft-2020-12", libraryOptions: options[vendor] });
+    this.#forbidsOthers = document.additionalProperties === false;
     this.#root = new Compiler(document).level([document]);
   }
 
@@ -88,13 +90,13 @@ export class Shape {
 
   /** Whether the handler certainly cannot get an unnamed field at the payload's top level. */
   get dropsOrForbidsOthers(): boolean {
-    return this.isClosed && this.#alwaysDrops;
+    return this.isClosed && (this.#alwaysDrops || this.#forbidsOthers);
   }
 
   /** Walks a payload. `output` is the validator's, or undefined if it has rejected the payload. */
   examine(payload: unknown, output: unknown): Findings {
     const findings = { unknown: new Set<string>(), isChecked: this.isClosed };
-    if (this.#root) this.#walk(this.#root, payload, output, "", findings);
+    if (this.#root && !isPlain(this.#root, payload)) this.#walk(this.#root, payload, output, "", findings);
     return findings;
   }
 
@@ -104,22 +106,16 @@ export class Shape {
       if (!items) return;
       const inner = `${path}[]`;
       for (let i = 0; i < value.length; i++) {
-        const item = items[Math.min(i, items.length - 1)];
+        const item = itemAt(items, i);
         if (item) this.#walk(item, value[i], (output as unknown[] | undefined)?.[i], inner, findings);
       }
       return;
     }
     if (!isObject(value)) return;
-    while (level.tag) {
-      const selected = level.tag.levels.get(value[level.tag.name]);
-      if (!selected || selected === level) break;
-      level = selected;
-    }
-    const { fields, contested, rest } = level;
+    const { fields, contested, rest } = select(level, value);
     if (!fields) return;
     for (const name in value) {
       const field = fields.get(name);
-      if (field === null && !contested) continue; // by far the most frequent case
       if (value[name] === null) continue;
       const inner = field === undefined ? rest : field;
       if (inner === undefined) {
@@ -141,8 +137,8 @@ export class Shape {
     for (const key of keys) {
       if (typeof key === "number") {
         path += "[]";
-        level = level?.items?.[Math.min(key, level.items.length - 1)];
-      } else if (level?.fields?.has(String(key))) {
+        level = level?.items && itemAt(level.items, key);
+      } else if (level?.fields && (level.fields.has(String(key)) || level.rest === undefined)) {
         path = join(path, String(key));
         level = level.fields.get(String(key));
       } else {
@@ -152,6 +148,37 @@ export class Shape {
     }
     return path;
   }
+}
+
+/** Returns whether a value has only fields that its schema is sure to keep. Most have, and this is ten times as fast as a walk. */
+function isPlain(level: Level, value: unknown): boolean {
+  if (typeof value !== "object" || value === null) return true;
+  if (Array.isArray(value)) {
+    const { items } = level;
+    if (items === undefined) return true;
+    for (let i = 0; i < value.length; i++) {
+      const item = itemAt(items, i);
+      if (item !== null && !isPlain(item, value[i])) return false;
+    }
+    return true;
+  }
+  const { fields, contested, rest } = level.tag === undefined ? level : select(level, value as JsonSchema);
+  if (fields === undefined) return true;
+  for (const name in value) {
+    let inner = fields.get(name);
+    if (inner === undefined) inner = rest;
+    if (inner === undefined || contested?.has(name)) return false;
+    if (inner !== null && !isPlain(inner, (value as JsonSchema)[name])) return false;
+  }
+  return true;
+}
+
+const itemAt = (items: (Level | null)[], index: number): Level | null => items[index < items.length ? index : items.length - 1]!;
+
+/** Narrows a union to the alternatives that an object's tags select. */
+function select(level: Level, value: Record<string, unknown>): Level {
+  const selected = level.tag?.levels.get(value[level.tag.name]);
+  return selected && selected !== level ? select(selected, value) : level;
 }
 
 const join = (path: string, name: string): string => (path ? `${path}.${name}` : name);
