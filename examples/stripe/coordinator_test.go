@@ -23,7 +23,7 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// shop is a coordinator and the adapter, as processes that are set up as docs/guides/sagas.md says, and
+// shop is a coordinator and the adapter, as processes that are set up as README.md says, and
 // a warehouse that refuses every order.
 type shop struct {
 	*account
@@ -35,12 +35,12 @@ type shop struct {
 func newShop(ctx context.Context, t *testing.T) *shop {
 	s := &shop{account: newAccount(t)}
 	dir, address := t.TempDir(), testkit.Value(freeport.Address())(t)
-	_, page, _ := strings.Cut(string(testkit.Value(os.ReadFile("../../docs/guides/sagas.md"))(t)), "\n## Calling a real provider\n")
+	page := string(testkit.Value(os.ReadFile("README.md"))(t))
 	page = strings.NewReplacer("127.0.0.1:8090", address, "=payments.headers", "="+filepath.Join(dir, "payments.headers")).Replace(page)
 	quoted := func(after, until string) string {
 		_, rest, found := strings.Cut(page, after)
 		if !found {
-			t.Fatalf("the manual does not contain %q", after)
+			t.Fatalf("the README does not contain %q", after)
 		}
 		text, _, _ := strings.Cut(rest, until)
 		return text

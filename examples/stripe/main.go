@@ -1,5 +1,5 @@
 // Command stripe is an adapter that makes a Stripe card payment an action: POST /charge is its do,
-// and POST /refund is its undo (compensation). docs/guides/sagas.md explains how to register it.
+// and POST /refund is its undo (compensation). README.md explains how to register it.
 //
 //	STRIPE_API_KEY=... ADAPTER_TOKEN=... scripts/go.sh run ./examples/stripe
 //
