@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"log/slog"
+	"net"
 	"os"
 
 	"github.com/assent-tx/assent/internal/node/server"
@@ -28,4 +29,10 @@ func allowedHosts(names, own []string, hint string, log *slog.Logger) (*server.H
 		_ = hosts.Allow(address) // fails for a wildcard address such as ":7070", which names no host
 	}
 	return hosts, nil
+}
+
+// namesHost reports whether an address to listen on has a host at which it can be reached, unlike ":7070" and "0.0.0.0:7070".
+func namesHost(address string) bool {
+	host, _, err := net.SplitHostPort(address)
+	return err == nil && host != "" && !net.ParseIP(host).IsUnspecified()
 }

@@ -27,6 +27,7 @@ type serviceCmd struct {
 	List   serviceListCmd   `cmd:"" help:"List the services."`
 	Delete serviceDeleteCmd `cmd:"" help:"Drain a service, then remove it."`
 	Wake   serviceWakeCmd   `cmd:"" help:"Retry a service's pending calls now, after it has been fixed."`
+	Enroll serviceEnrollCmd `cmd:"" help:"Write the token, the signing key and the environment file of a new service."`
 	Key    serviceKeyCmd    `cmd:"" help:"Print the key with which a service verifies the coordinator's calls."`
 
 	RemoveInstance serviceRemoveInstanceCmd `cmd:"" help:"Remove one instance of a service."`

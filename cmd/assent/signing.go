@@ -62,10 +62,16 @@ func (c *serviceKeyCmd) Run(std *streams) error {
 		}
 		return nil
 	}
+	_, err = std.out.Write(keyFileText(keys))
+	return err
+}
+
+// keyFileText returns the content of a service's key file.
+func keyFileText(keys []signature.Key) (text []byte) {
 	for _, key := range keys {
-		fmt.Fprintln(std.out, key.Text())
+		text = fmt.Appendln(text, key.Text())
 	}
-	return nil
+	return text
 }
 
 // secureSigningKeyCmd is `assent secure signing-key`.

@@ -28,8 +28,46 @@ func NewToken() (token, hash string) {
 	var secret [32]byte
 	_, _ = rand.Read(secret[:]) // never fails
 	token = tokenPrefix + hex.EncodeToString(secret[:])
+	return token, hashOf(token)
+}
+
+func hashOf(token string) string {
 	sum := sha256.Sum256([]byte(token))
-	return token, hashPrefix + hex.EncodeToString(sum[:])
+	return hashPrefix + hex.EncodeToString(sum[:])
+}
+
+// Identity is an entry of an identities file.
+type Identity struct {
+	Roles  []string
+	Hashes []string // of its tokens
+}
+
+// FindIdentity returns the entry with a name, or nil if the file has none.
+func FindIdentity(file, name string) (*Identity, error) {
+	text, err := readPrivate(file)
+	if err != nil {
+		return nil, err
+	}
+	_, c, err := decode(text)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", file, err)
+	}
+	for _, id := range c.Identities {
+		if id.Name == name {
+			return &Identity{Roles: id.Roles, Hashes: id.Tokens}, nil
+		}
+	}
+	return nil, nil //nolint:nilnil // not listed
+}
+
+// HasToken reports whether a token is one of the identity's.
+func (id *Identity) HasToken(token string) bool { return slices.Contains(id.Hashes, hashOf(token)) }
+
+// HasRoles reports whether the identity has exactly these roles.
+func (id *Identity) HasRoles(roles []string) bool { return sameRoles(id.Roles, roles) }
+
+func sameRoles(a, b []string) bool {
+	return slices.Equal(slices.Sorted(slices.Values(a)), slices.Sorted(slices.Values(b)))
 }
 
 // Entry returns the text of an identities file with a single identity.
@@ -49,7 +87,7 @@ func addToken(roles []string, hash string) change {
 			return errors.New("a new identity needs a role: add --role")
 		case !exists:
 			id.Roles = roles
-		case len(roles) > 0 && !slices.Equal(slices.Sorted(slices.Values(roles)), slices.Sorted(slices.Values(id.Roles))):
+		case len(roles) > 0 && !sameRoles(roles, id.Roles):
 			return fmt.Errorf("all tokens of %s share its roles, %q: omit --role, or change the roles in the file", id.Name, id.Roles)
 		case len(id.Tokens) >= maxTokens:
 			return fmt.Errorf("%s has %d tokens already: first run assent token revoke %[1]s --old", id.Name, len(id.Tokens))
