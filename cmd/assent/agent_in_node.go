@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/config"
 	"github.com/assent-tx/assent/internal/node/rm/local"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
@@ -83,7 +84,7 @@ func (c *serveCmd) startAgents(
 		case s.Coordinator == "":
 			s.Coordinator = self
 		}
-		s.Advertise = advertisedInNode(s, c.AdvertiseHTTP)
+		s.Advertise = advertisedInNode(s, c.urlForPeers())
 		s.Zone = cmp.Or(strings.TrimSpace(s.Zone), c.Zone)
 		process := agent.Process{Registry: registry, Private: c.Identities != "", Logger: log, Guard: traced(guards[i], s.Service, here.Tracer)}
 		running.Go(func() {
@@ -100,10 +101,10 @@ func (c *serveCmd) startAgents(
 }
 
 // advertisedInNode returns the agent's --advertise. One that listens on all addresses gets the host of its node's
-// --advertise-http, so that every node can have the same list of agents.
+// URL, so that every node can have the same list of agents.
 func advertisedInNode(s *agent.Settings, nodeURL string) string {
-	host, port, err := net.SplitHostPort(s.Listen)
-	everywhere := err == nil && port != "0" && (host == "" || net.ParseIP(host).IsUnspecified())
+	_, port, err := net.SplitHostPort(s.Listen)
+	everywhere := err == nil && port != "0" && !namesHost(s.Listen)
 	node, err := url.Parse(nodeURL)
 	if s.Advertise != "" || !everywhere || err != nil || node.Hostname() == "" {
 		return s.Advertise
@@ -113,4 +114,13 @@ func advertisedInNode(s *agent.Settings, nodeURL string) string {
 		scheme = "https://"
 	}
 	return scheme + net.JoinHostPort(node.Hostname(), port)
+}
+
+// urlForPeers returns a URL with a host at which the other nodes reach this one. It is empty if the settings name none.
+func (c *serveCmd) urlForPeers() string {
+	onOtherMachines := c.Peer != "" && !config.OnLoopback(c.Peer)
+	if c.AdvertiseHTTP != "" || !namesHost(c.HTTP) || config.OnLoopback(c.HTTP) && onOtherMachines {
+		return c.AdvertiseHTTP
+	}
+	return "http://" + c.HTTP
 }

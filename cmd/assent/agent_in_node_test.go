@@ -163,3 +163,20 @@ func TestAgentOnAllAddressesIsAdvertisedAtItsNodesHost(t *testing.T) {
 		}
 	}
 }
+
+func TestAgentOnAllAddressesFallsBackToTheHostOfHTTP(t *testing.T) {
+	for _, test := range []struct{ http, peer, advertised, want string }{
+		{"127.0.0.1:7070", "127.0.0.1:7072", "", "http://127.0.0.1:7081"},
+		{"127.0.0.1:7070", "", "", "http://127.0.0.1:7081"},
+		{"[fd00::1]:7070", ":7072", "", "http://[fd00::1]:7081"},
+		{"10.0.0.1:7070", ":7072", "https://n1.example", "http://n1.example:7081"},
+		{"127.0.0.1:7070", "10.0.0.1:7072", "", ""}, // on another node, that address leads to its own agent
+		{"0.0.0.0:7070", "", "", ""},
+	} {
+		var c serveCmd
+		c.HTTP, c.Peer, c.AdvertiseHTTP = test.http, test.peer, test.advertised
+		if got := advertisedInNode(&agent.Settings{Listen: ":7081"}, c.urlForPeers()); got != test.want {
+			t.Errorf("%+v: the agent advertises %q", test, got)
+		}
+	}
+}
