@@ -13,6 +13,7 @@ import (
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/node/replog"
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/test/support/bubble"
@@ -220,5 +221,31 @@ func TestSubmissionEndsWhenItsUnreachableServiceIsRemoved(t *testing.T) {
 		_, err = n.d.Settle(t.Context(), open[0].ID, "1", wire.Settlement{Outcome: string(wire.BranchRolledBack), Reason: "gone"})
 		testkit.NoError(t, err)
 		calls.Wait()
+	})
+}
+
+func TestFailFastRetryNamesTheHolderThatCannotEnd(t *testing.T) {
+	withOutage(t, 1, func(t *testing.T, n *growingNode) {
+		const url = "http://service.test"
+		_, err := n.d.PutService(t.Context(), wire.ServiceSpec{
+			Name: "shop", Identity: shopIdentity, PrepareURL: url, CommitURL: url, RollbackURL: url,
+			Actions: []wire.Action{{Name: localcommit.PostgreSQLCheck, DoURL: url}},
+		})
+		testkit.NoError(t, err)
+		first := touching("1", "c")
+		first.IdempotencyKey, first.Wait = orderKey, wire.WaitNone
+		holder := testkit.Value(n.d.Submit(t.Context(), first))(t) // without an owner
+		time.Sleep(time.Minute)
+
+		retry := touching("1", "c")
+		retry.IdempotencyKey, retry.Wait, retry.DecidedBy = orderKey, wire.WaitDefault, &wire.DecidedBy{Service: "shop", FailFast: true}
+		for caller, want := range map[wire.Caller]string{{}: holder.ID, {Name: "auditor", Others: true}: holder.ID, {Name: "stranger"}: ""} {
+			_, err := n.d.Submit(wire.WithCaller(t.Context(), caller), retry)
+			wantCode(t, err, reason.Overloaded)
+			got := wire.ReasonOf(err)
+			if got.Details["holder"] != want || got.Details["service"] != "c" || strings.Contains(got.Message+got.Hint, holder.ID) != (want != "") {
+				t.Errorf("%+v got %v with %v, want the holder %q", caller, err, got.Details, want)
+			}
+		}
 	})
 }

@@ -428,7 +428,7 @@ rejections:
       grpc: RESOURCE_EXHAUSTED
       client: true
       summary: a limit is reached; retry later
-      doc: Retry after `Retry-After`, with less concurrency. If `metadata.service` is set, transactions that do not use that service are still accepted.
+      doc: Retry after `Retry-After`, with less concurrency. If `metadata.service` is set, transactions that do not use that service are still accepted. `metadata.holder` names an unfinished attempt with the same idempotency key.
     - code: TOO_MANY_WAITERS
       http: 429
       grpc: RESOURCE_EXHAUSTED
