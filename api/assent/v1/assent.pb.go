@@ -2801,7 +2801,10 @@ type KeyOutcome struct {
 	// is no record.
 	Transaction *Transaction `protobuf:"bytes,2,opt,name=transaction,proto3" json:"transaction,omitempty"`
 	// The keys of transactions before this time may be forgotten.
-	KnownSince    *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=known_since,proto3" json:"known_since,omitempty"`
+	KnownSince *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=known_since,proto3" json:"known_since,omitempty"`
+	// The caller's identity. Each identity has its own keys, so the state says nothing about
+	// another identity's work, even for an administrator. Empty without authentication.
+	Identity      string `protobuf:"bytes,4,opt,name=identity,proto3" json:"identity,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2855,6 +2858,13 @@ func (x *KeyOutcome) GetKnownSince() *timestamppb.Timestamp {
 		return x.KnownSince
 	}
 	return nil
+}
+
+func (x *KeyOutcome) GetIdentity() string {
+	if x != nil {
+		return x.Identity
+	}
+	return ""
 }
 
 // Selects transactions.
@@ -9671,12 +9681,13 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x15GetTransactionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"@\n" +
 	"\x14GetKeyOutcomeRequest\x12(\n" +
-	"\x0fidempotency_key\x18\x01 \x01(\tR\x0fidempotency_key\"\xaf\x01\n" +
+	"\x0fidempotency_key\x18\x01 \x01(\tR\x0fidempotency_key\"\xcb\x01\n" +
 	"\n" +
 	"KeyOutcome\x12)\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x13.assent.v1.KeyStateR\x05state\x128\n" +
 	"\vtransaction\x18\x02 \x01(\v2\x16.assent.v1.TransactionR\vtransaction\x12<\n" +
-	"\vknown_since\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\vknown_since\"\xa8\x03\n" +
+	"\vknown_since\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\vknown_since\x12\x1a\n" +
+	"\bidentity\x18\x04 \x01(\tR\bidentity\"\xa8\x03\n" +
 	"\x17ListTransactionsRequest\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12\x1c\n" +

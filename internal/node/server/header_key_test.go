@@ -236,3 +236,13 @@ func TestKeysAreSharedOnlyWhileLoginsAreOptional(t *testing.T) {
 		s.expect(t, outcome, "shop", "GET /v1/transactions:outcome?idempotency_key=k", "")
 	}
 }
+
+func TestKeyOutcomeNamesTheIdentityWhoseKeysItCovers(t *testing.T) {
+	s := newWithLogins(t, &fake{}, Logins{})
+	for _, identity := range []string{"shop", "admin"} {
+		body := s.expect(t, http.StatusOK, identity, "GET /v1/transactions:outcome?idempotency_key=unused", "")
+		if !strings.Contains(body, `"identity":"`+identity+`"`) {
+			t.Errorf("%s got %s", identity, body)
+		}
+	}
+}

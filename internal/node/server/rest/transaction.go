@@ -33,6 +33,7 @@ type KeyOutcome struct {
 	State       wire.KeyState `json:"state"`
 	Transaction *Transaction  `json:"transaction,omitzero"`
 	KnownSince  Time          `json:"known_since"`
+	Identity    string        `json:"identity,omitzero"`
 }
 
 // Mark is the statement that the client runs in that local transaction.
