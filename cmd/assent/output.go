@@ -110,6 +110,12 @@ func hazardRows(w io.Writer, t *rest.Transaction) {
 	case settled(t):
 		row(w, "SETTLED", "by an operator; when nothing is left to do: "+resolveCommand(t))
 	}
+	switch {
+	case t.KeyFreeable:
+		row(w, "KEY BLOCKED", "if nothing took effect, free the idempotency key: "+resolveCommand(t)+" --no-effect")
+	case t.KeyFreed:
+		row(w, "KEY FREED", "an operator has found no effect, so a retry with the idempotency key runs again")
+	}
 }
 
 // missingParts returns the branches of a committed transaction that have not taken effect, and never will. They stay

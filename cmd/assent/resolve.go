@@ -18,6 +18,7 @@ type txnResolveCmd struct {
 	ID       string `arg:"" optional:"" help:"Transaction ID."`
 	Restored bool   `help:"Instead of one ID, resolve every transaction that has ended and is a hazard only because of a restore."`
 	Note     string `required:"" aliases:"reason" help:"What was found and done; stored with the transaction."`
+	NoEffect bool   `help:"State that the aborted transaction has had no effect, which frees its idempotency key."`
 
 	AfterCommit *string `enum:"run,drop" placeholder:"run|drop" help:"What to do with the after-commit actions that the hazard holds back; required if there are any."`
 }
@@ -27,6 +28,12 @@ func (*txnResolveCmd) Help() string {
 	return `  assent txn resolve ID --note "booked 30 to account 2 manually"
   assent txn resolve ID --note "booked manually, the order stands" --after-commit run
   assent txn resolve ID --note "refunded, the order is void" --after-commit drop
+  assent txn resolve ID --note "the provider has no such charge" --no-effect
+
+A resolved transaction keeps its idempotency key, because you may have completed its work by hand.
+With --no-effect, a retry with that key runs again, so first make sure that nothing is in effect or
+still on its way. The transaction must have aborted, with only hazards of the kind unknown.
+You can add --no-effect after a plain resolve, until the transaction moves to the history.
 
 After a restore, assent recovery list says what to do, and resolves everything with one command.
 To resolve only the restored transactions, after you have compared them with the services' records:
@@ -44,6 +51,8 @@ func (c *txnResolveCmd) Run(ctx context.Context, std *streams) error {
 	switch {
 	case c.Restored && c.ID != "":
 		return &exitError{exitUsage, errors.New("specify a transaction or --restored, not both")}
+	case c.Restored && c.NoEffect:
+		return &exitError{exitUsage, errors.New("a restored transaction always keeps its idempotency key: omit --no-effect")}
 	case c.Restored:
 		return c.resolveRestored(ctx, std)
 	case c.ID == "":
@@ -62,7 +71,7 @@ func (c *txnResolveCmd) Run(ctx context.Context, std *streams) error {
 }
 
 func (c *txnResolveCmd) resolve(ctx context.Context, id string) ([]byte, error) {
-	body := rest.ResolveBody{Note: c.Note}
+	body := rest.ResolveBody{Note: c.Note, NoEffect: c.NoEffect}
 	if c.AfterCommit != nil {
 		body.AfterCommit = *c.AfterCommit
 	}

@@ -56,3 +56,21 @@ func TestResolveRestoredExitCodes(t *testing.T) {
 		})
 	}
 }
+
+func TestResolveSendsNoEffectOnlyIfAsked(t *testing.T) {
+	freed := strings.Replace(abortedTx, "{", `{"key_freed":true,`, 1)
+	f, url := startFake(t, response{200, strings.Replace(freed, "freed", "freeable", 1)}, response{200, freed})
+	resolve := strings.Fields("txn resolve " + someID + " --note n --url " + url)
+	if _, out, _ := assent(t, "", resolve...); !strings.Contains(out, "--no-effect") {
+		t.Errorf("a plain resolve does not say that the key stays blocked:\n%s", out)
+	}
+	if _, out, _ := assent(t, "", append(resolve, "--no-effect")...); !strings.Contains(out, "KEY FREED") {
+		t.Errorf("the output does not say that the key is free:\n%s", out)
+	}
+	if got := f.requests; strings.Contains(got[0], "no_effect") || !strings.Contains(got[1], `"no_effect":true`) {
+		t.Errorf("the requests are %q", got)
+	}
+	if code, _, _ := assent(t, "", "txn", "resolve", "--restored", "--no-effect", "--note", "n", "--url", url); code != exitUsage {
+		t.Errorf("--restored with --no-effect has the exit code %d", code)
+	}
+}

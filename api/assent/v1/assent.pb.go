@@ -3779,7 +3779,11 @@ type ResolveTransactionRequest struct {
 	// What was found and done: 1 to 1024 bytes. It is stored with the transaction.
 	Note string `protobuf:"bytes,2,opt,name=note,proto3" json:"note,omitempty"`
 	// Required if the hazard holds back after-commit actions.
-	AfterCommit   AfterCommit `protobuf:"varint,3,opt,name=after_commit,proto3,enum=assent.v1.AfterCommit" json:"after_commit,omitempty"`
+	AfterCommit AfterCommit `protobuf:"varint,3,opt,name=after_commit,proto3,enum=assent.v1.AfterCommit" json:"after_commit,omitempty"`
+	// States that none of the work is in effect, which frees the idempotency key. The transaction
+	// must have aborted, must not be restored, and may have only hazards of the kind unknown. It may
+	// already be resolved, but not archived.
+	NoEffect      bool `protobuf:"varint,4,opt,name=no_effect,proto3" json:"no_effect,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3833,6 +3837,13 @@ func (x *ResolveTransactionRequest) GetAfterCommit() AfterCommit {
 		return x.AfterCommit
 	}
 	return AfterCommit_AFTER_COMMIT_UNSPECIFIED
+}
+
+func (x *ResolveTransactionRequest) GetNoEffect() bool {
+	if x != nil {
+		return x.NoEffect
+	}
+	return false
 }
 
 // Ends one branch manually.
@@ -4840,8 +4851,13 @@ type Transaction struct {
 	// The history has only its idempotency key and its outcome. Its branches and their results are
 	// left out.
 	ResultsOmitted bool `protobuf:"varint,34,opt,name=results_omitted,proto3" json:"results_omitted,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// It has aborted with only unknown outcomes, and keeps its idempotency key. An operator can free
+	// that key with ResolveTransaction and no_effect.
+	KeyFreeable bool `protobuf:"varint,35,opt,name=key_freeable,proto3" json:"key_freeable,omitempty"`
+	// An operator has stated that it had no effect, which has freed its idempotency key.
+	KeyFreed      bool `protobuf:"varint,36,opt,name=key_freed,proto3" json:"key_freed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Transaction) Reset() {
@@ -5108,6 +5124,20 @@ func (x *Transaction) GetLockedServices() []string {
 func (x *Transaction) GetResultsOmitted() bool {
 	if x != nil {
 		return x.ResultsOmitted
+	}
+	return false
+}
+
+func (x *Transaction) GetKeyFreeable() bool {
+	if x != nil {
+		return x.KeyFreeable
+	}
+	return false
+}
+
+func (x *Transaction) GetKeyFreed() bool {
+	if x != nil {
+		return x.KeyFreed
 	}
 	return false
 }
@@ -9763,11 +9793,12 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\tkey_bytes\x18\x10 \x01(\x04R\tkey_bytes\x12L\n" +
 	"\x13keys_rejected_until\x18\x11 \x01(\v2\x1a.google.protobuf.TimestampR\x13keys_rejected_until\",\n" +
 	"\x1aRollbackTransactionRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"{\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\x99\x01\n" +
 	"\x19ResolveTransactionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04note\x18\x02 \x01(\tR\x04note\x12:\n" +
-	"\fafter_commit\x18\x03 \x01(\x0e2\x16.assent.v1.AfterCommitR\fafter_commit\"\xb3\x01\n" +
+	"\fafter_commit\x18\x03 \x01(\x0e2\x16.assent.v1.AfterCommitR\fafter_commit\x12\x1c\n" +
+	"\tno_effect\x18\x04 \x01(\bR\tno_effect\"\xb3\x01\n" +
 	"\x13SettleBranchRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06branch\x18\x02 \x01(\tR\x06branch\x12,\n" +
@@ -9838,7 +9869,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\vtransaction\x18\x01 \x01(\v2\x16.assent.v1.TransactionR\vtransaction\x12\x14\n" +
 	"\x05asked\x18\x02 \x01(\rR\x05asked\x12\x1a\n" +
 	"\banswered\x18\x03 \x01(\rR\banswered\x12\x14\n" +
-	"\x05error\x18\x04 \x01(\tR\x05error\"\xbe\r\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\"\x80\x0e\n" +
 	"\vTransaction\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x121\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x1b.assent.v1.TransactionStateR\x05state\x12&\n" +
@@ -9878,7 +9909,9 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x15lock_partition_depths\x18\x1f \x03(\v2/.assent.v1.Transaction.LockPartitionDepthsEntryR\x15lock_partition_depths\x12\x18\n" +
 	"\atickets\x18  \x03(\fR\atickets\x12(\n" +
 	"\x0flocked_services\x18! \x03(\tR\x0flocked_services\x12(\n" +
-	"\x0fresults_omitted\x18\" \x01(\bR\x0fresults_omitted\x1a9\n" +
+	"\x0fresults_omitted\x18\" \x01(\bR\x0fresults_omitted\x12\"\n" +
+	"\fkey_freeable\x18# \x01(\bR\fkey_freeable\x12\x1c\n" +
+	"\tkey_freed\x18$ \x01(\bR\tkey_freed\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aA\n" +

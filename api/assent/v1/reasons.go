@@ -59,6 +59,7 @@ const (
 	ReasonCommitAsked            Reason = "COMMIT_ASKED"             // step after the commit was requested
 	ReasonAlreadyDecided         Reason = "ALREADY_DECIDED"          // step or lock of a decided transaction
 	ReasonNotAHazard             Reason = "NOT_A_HAZARD"             // resolve of a transaction without an open hazard
+	ReasonEffectPossible         Reason = "EFFECT_POSSIBLE"          // no_effect contradicts the transaction's record
 	ReasonNotDecided             Reason = "NOT_DECIDED"              // settle of a branch of an undecided transaction
 	ReasonBranchEnded            Reason = "BRANCH_ENDED"             // settle of a branch that owes no response
 	ReasonAlreadySettled         Reason = "ALREADY_SETTLED"          // settle of a branch settled with the other outcome

@@ -352,7 +352,7 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) {
 	case "get":
 		s.step(&Get{Token: next(), ID: id(arg(0))})
 	case "resolve":
-		s.step(&Resolve{Token: next(), ID: id(arg(0)), Note: "note", AfterCommit: map[string]AfterCommitChoice{"run": RunAfterCommit, "drop": DropAfterCommit}[arg(1)]})
+		s.step(&Resolve{Token: next(), ID: id(arg(0)), Note: "note", AfterCommit: map[string]AfterCommitChoice{"run": RunAfterCommit, "drop": DropAfterCommit}[arg(1)], NoEffect: d.HasArg("no-effect")})
 	case "settle":
 		branch, _ := strconv.Atoi(arg(1))
 		s.step(&Settle{Token: next(), ID: id(arg(0)), Branch: uint32(branch), Committed: arg(2) == "committed", Reason: "gone", Force: d.HasArg("force"), DryRun: d.HasArg("dry")})

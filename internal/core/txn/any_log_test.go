@@ -85,7 +85,7 @@ func (b bounds) follow(before bounds) error {
 func TestGeneratorDrawsEveryKindOfRecord(t *testing.T) {
 	const tailBit = 0x80
 	drawn := map[byte]bool{}
-	for seed := range uint64(200) {
+	for seed := uint64(0); seed < 2000 && len(drawn) < int(txn.LastKind); seed++ {
 		g := records.NewGenerator(0, 2, 0, sim.NewDice(seed, 0).IntN)
 		for entry := g.Lead(txn.Level); g.State.Applied() < 100; entry = g.Next() {
 			var effects []txn.Effect

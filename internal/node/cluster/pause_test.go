@@ -152,6 +152,12 @@ func TestRestoredClusterIsReleasedAndResolvedAtAnyNode(t *testing.T) {
 		len(got.Branches[0].Payloads) != 1 || got.Branches[1].State != "held" {
 		t.Errorf("before it is resolved: %+v", got)
 	}
+	for _, at := range w.members { // each must pass the statement on to the leader
+		w.await("no_effect is rejected for a restored transaction", func() bool {
+			_, err := at.Resolve(t.Context(), ids[0], wire.Resolution{Note: "checked", NoEffect: true})
+			return code(err) == reason.EffectPossible
+		})
+	}
 	for _, tx := range restored() {
 		must(func(ctx context.Context) (wire.Transaction, error) {
 			return m.Resolve(ctx, tx.ID, wire.Resolution{Note: "checked", AfterCommit: "run"})

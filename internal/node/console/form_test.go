@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/test/support/porttest"
 	"github.com/assent-tx/assent/internal/test/support/testkit"
@@ -229,6 +230,34 @@ func TestResolveRunsOrDropsHeldActions(t *testing.T) {
 			tx, err := w.Transaction(t.Context(), id)
 			return err == nil && !tx.Hazard && tx.Branches[1].State == state
 		})
+	}
+}
+
+func TestIdempotencyKeyIsFreedEvenAfterAPlainResolve(t *testing.T) {
+	t.Parallel()
+	brief := shard.DefaultConfig()
+	brief.DoubtUs = 1000
+	w := newWorldOf(t, brief, 1)
+	pay := w.service("pay")
+	pay.answers.Store("/do", func(first http.ResponseWriter) {
+		pay.answer("do", 422, `{"error":"declined"}`)
+		first.WriteHeader(http.StatusServiceUnavailable)
+	})
+	order := wire.Submission{IdempotencyKey: "order/1", Operations: []wire.Operation{{Service: "pay", Action: "book", Payload: []byte(`{}`)}}}
+	id := testkit.Value(w.Submit(t.Context(), order))(t).ID
+	w.reach(id, "hazard")
+	b := newTab(t)
+	b.open(w.console + "transaction?id=" + id)
+	b.use("Resolve…")
+	b.see("idempotency key blocked")
+	b.confirm("seen")
+	b.open(w.console + "transaction?id=" + id)
+	b.use("Free the key…")
+	b.see("order/1", id+"/1/do")
+	b.confirm("no such charge")
+	b.see("You freed the idempotency key")
+	if got, err := w.KeyOutcome(t.Context(), "order/1"); err != nil || got.State != wire.KeyAborted {
+		t.Errorf("the key is %s, %v", got.State, err)
 	}
 }
 

@@ -103,7 +103,7 @@ func TestActionsNeedTheirRoleAndOrigin(t *testing.T) {
 	form := url.Values{"reason": {"test"}, "commit": {"committed"}, "commit.branches": {ids[0] + "/2"}}
 	for _, page := range []string{
 		"ask?service=bank-b", "address?service=bank-b", "settle?service=bank-b", "rollback?id=" + waiting,
-		"remove?service=bank-b", "resolve", "drain?node=n1", "undrain?node=n1", "transfer?shard=0",
+		"remove?service=bank-b", "resolve", "free-key?id=" + ids[0], "drain?node=n1", "undrain?node=n1", "transfer?shard=0",
 		"retry?branch=1&id=" + ids[0], "drop?branch=1&id=" + ids[0], "repair?branch=2&id=" + ids[0], "release?back=cluster",
 		"republish?branch=1&id=" + ids[0], "rate?service=bank-b", "accept-loss?back=cluster", "remove-node?node=n1", "replicas?to=1",
 		"cancel-removal?node=n1",

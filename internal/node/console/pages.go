@@ -51,6 +51,7 @@ var pages = []page{
 	{name: "republish", method: "RepublishMessage", parentTab: "transactions", read: previewRepublish, act: republish},
 	{name: "rollback", method: "RollbackTransaction", parentTab: "transactions", read: previewRollback, act: rollback},
 	{name: "resolve", method: "ResolveTransaction", parentTab: "transactions", read: previewResolve, act: resolve},
+	{name: "free-key", method: "ResolveTransaction", parentTab: "transactions", read: previewFreeKey, act: freeKey},
 	{name: "release", method: "ReleaseCluster", parentTab: "cluster", read: previewRelease, act: release},
 	{name: "accept-loss", method: "AcceptHistoryLoss", parentTab: "cluster", read: previewAcceptLoss, act: acceptLoss},
 	{name: "drain", method: "DrainNode", parentTab: "cluster", read: previewDrain, act: drain},

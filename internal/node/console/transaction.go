@@ -14,6 +14,7 @@ type transactionDetail struct {
 	Timeline timeline
 	KeyRows  []keyRow
 	Resolve  []button
+	FreeKey  []button
 	Parts    []branchDetail // failing branches and open hazards first
 	Behind   int            // number of transactions that wait for this one, directly or indirectly
 }
@@ -39,6 +40,9 @@ func readTransaction(ctx context.Context, v *pageRequest) (view, error) {
 	}
 	d := &transactionDetail{statusSummary: summarizeStatus(&t), Timeline: timelineOf(&t, v.Now), KeyRows: keyRows(&t)}
 	d.Resolve = v.resolveButton(d.statusSummary)
+	if t.KeyFreeable {
+		d.FreeKey = v.offer("Free the key…", "free-key", "id", t.ID)
+	}
 	if t.Ended.IsZero() || t.Hazard {
 		if w := forestOf(v.snapshot.Waits.Locks).byID[t.ID]; w != nil {
 			d.Behind = w.Behind

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/test/support/testkit"
@@ -290,5 +291,46 @@ func TestBeginWithAnotherHeaderMayRetry(t *testing.T) {
 		if _, err := begin(attempt, last.ID); !errors.Is(err, &reason.Error{Code: reason.AlreadyCommitted}) {
 			t.Errorf("a retry of a committed transaction with header %d: %v", attempt, err)
 		}
+	}
+}
+
+// submitUnknown runs a local commit with orderKey, which aborts because its database has forgotten the outcome.
+func (s *archiving) submitUnknown() wire.Transaction {
+	s.registerDecider(s.t, "shop", shopIdentity, localcommit.Forgotten)
+	order := localOrder()
+	order.ID = s.oldIDFor(orderKey)
+	return testkit.Value(s.driver.Commit(s.t.Context(), s.wantMark(s.t, order).ID, wire.WaitCompleted))(s.t)
+}
+
+func TestFreedKeyStaysFreeInTheHistory(t *testing.T) {
+	s := startArchiving(t, 1, true)
+	first := s.submitUnknown()
+	_, err := s.driver.Submit(t.Context(), keyed("", orderKey))
+	wantCode(t, err, reason.IdempotencyKeyHazard)
+	if hint := wire.ReasonOf(err).Hint; !strings.Contains(hint, "assent txn resolve "+first.ID+" --no-effect") {
+		t.Errorf("the hint lacks the remedy: %s", hint)
+	}
+	got, err := s.driver.Resolve(t.Context(), first.ID, wire.Resolution{Note: "no charge", NoEffect: true})
+	if err != nil || !got.KeyFreed || got.KeyFreeable || got.Hazard {
+		t.Fatalf("got %+v, %v", got, err)
+	}
+	s.awaitArchived(first.ID)
+	wantKeyOutcome(t.Context(), t, s.driver, wire.KeyAborted, first.ID)
+	retry := s.submit(keyed("", orderKey))
+	wantKeyOutcome(t.Context(), t, s.driver, wire.KeyCommitted, retry.ID)
+}
+
+func TestArchivedHazardSaysWhyItsKeyCannotBeFreed(t *testing.T) {
+	s := startArchiving(t, 1, true)
+	first := s.submitUnknown()
+	testkit.Value(s.driver.Resolve(t.Context(), first.ID, wire.Resolution{Note: "seen"}))(t)
+	s.awaitArchived(first.ID)
+	_, err := s.driver.Resolve(t.Context(), first.ID, wire.Resolution{Note: "no charge", NoEffect: true})
+	if wantCode(t, err, reason.NotAHazard); !strings.Contains(err.Error(), "moved to the history") {
+		t.Errorf("got %v", err)
+	}
+	_, err = s.driver.Submit(t.Context(), keyed("", orderKey))
+	if wantCode(t, err, reason.IdempotencyKeyHazard); strings.Contains(wire.ReasonOf(err).Hint, "--no-effect") {
+		t.Errorf("the hint names a remedy that cannot work: %v", err)
 	}
 }

@@ -1,6 +1,7 @@
 package driver
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/assent-tx/assent/internal/core/shard"
@@ -82,7 +83,19 @@ func (d *Driver) Resolve(ctx context.Context, id string, r wire.Resolution) (wir
 			"note: %d bytes; 1 to %d are allowed", len(r.Note), txn.MaxMessageBytes)
 	}
 	token := shard.Token(d.tokens.Add(1))
-	rep := d.home(tid).do(ctx, token, &shard.Resolve{Token: token, ID: tid, Note: r.Note, AfterCommit: afterCommitChoices[r.AfterCommit]},
-		&shard.Cancel{ID: tid})
+	ev := &shard.Resolve{Token: token, ID: tid, Note: r.Note, AfterCommit: afterCommitChoices[r.AfterCommit], NoEffect: r.NoEffect}
+	rep := d.home(tid).do(ctx, token, ev, &shard.Cancel{ID: tid})
+	if r.NoEffect && rep.Err != nil && rep.Err.Code == reason.NotAHazard {
+		rep.Err = cmp.Or(d.explainKeptKey(ctx, tid), rep.Err)
+	}
 	return d.result(&rep)
+}
+
+// explainKeptKey returns an error if a transaction keeps its idempotency key because it has moved to the history.
+func (d *Driver) explainKeptKey(ctx context.Context, id txnid.ID) *reason.Error {
+	if archived, _, _ := d.lookUp(ctx, id); archived == nil || !archived.HoldsKey {
+		return nil
+	}
+	return reason.New(reason.NotAHazard, "submit work that is still missing under a new idempotency key",
+		"transaction %s has moved to the history, so its idempotency key can no longer be freed", id)
 }

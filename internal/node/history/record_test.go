@@ -23,7 +23,7 @@ func TestRecordKeepsEveryField(t *testing.T) {
 	encoded := in.appendTo(nil)
 
 	tx.WaitsFor, tx.Replayed, tx.Releases, tx.ReleasesOf, tx.StepResults = nil, false, nil, "", nil
-	tx.StepReadOnly, tx.Tickets, tx.LockedServices = false, nil, nil
+	tx.StepReadOnly, tx.Tickets, tx.LockedServices, tx.KeyFreeable = false, nil, nil, false
 	tx.AwaitsLocalCommit, tx.Mark, tx.NeedsOrder = false, "", false  // only an undecided transaction has them
 	in.Thin, tx.KnownAsRead, tx.ResultsOmitted = false, false, false // only a key file gives them
 	b.Results, b.Result, b.Payloads, b.Omitted, b.Withheld = nil, nil, nil, false, false

@@ -90,7 +90,7 @@ func (t *auditLog) rejection(c *caller, err error) error {
 }
 
 // action logs an action. Failed actions are logged too, because they may have taken effect anyway.
-func (t *auditLog) action(c *caller, target, justification string, err error) {
+func (t *auditLog) action(c *caller, target, justification string, err error, more ...any) {
 	code := "OK"
 	if err != nil {
 		code = string(problemOf(err).err.Code)
@@ -99,5 +99,5 @@ func (t *auditLog) action(c *caller, target, justification string, err error) {
 	if !c.operates() {
 		b = t.services
 	}
-	t.write(b, "action", c, "target", target, "reason", cmp.Or(justification, c.reason), "code", code)
+	t.write(b, "action", c, append([]any{"target", target, "reason", cmp.Or(justification, c.reason), "code", code}, more...)...)
 }

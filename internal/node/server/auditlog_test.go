@@ -60,3 +60,15 @@ func TestAuditLogEscapesBidirectionalControls(t *testing.T) {
 		t.Errorf("%q", got)
 	}
 }
+
+func TestAuditLogShowsThatAKeyWasFreed(t *testing.T) {
+	s := newWithLogins(t, &fake{}, Logins{})
+	const resolve = "POST " + someTransaction + "/resolve"
+	s.expect(t, 403, "shop", resolve, `{"note":"n","no_effect":true}`)
+	s.expect(t, 400, "operate", resolve, `{"note":"n","no_effect":true,"after_commit":"run"}`)
+	s.expect(t, 200, "operate", resolve, `{"note":"n"}`)
+	s.expect(t, 200, "operate", resolve, `{"note":"n","no_effect":true}`)
+	if got := s.lines.String(); strings.Count(got, `"no_effect":true`) != 1 {
+		t.Errorf("want one line with no_effect:\n%s", got)
+	}
+}

@@ -55,7 +55,7 @@ var settleMethods = []method{
 
 func resolveBody(m *assentv1.ResolveTransactionRequest) (*rest.ResolveBody, error) {
 	afterCommit, err := afterCommits.read(m.GetAfterCommit(), "after_commit")
-	return &rest.ResolveBody{Note: m.GetNote(), AfterCommit: afterCommit}, err
+	return &rest.ResolveBody{Note: m.GetNote(), AfterCommit: afterCommit, NoEffect: m.GetNoEffect()}, err
 }
 
 func (s *Server) resolveTransaction(ctx context.Context, p params, b *rest.ResolveBody) (wire.Transaction, error) {
@@ -70,6 +70,10 @@ func (l *Limits) checkResolution(r wire.Resolution) error {
 	if r.AfterCommit != "" && r.AfterCommit != "run" && r.AfterCommit != "drop" {
 		return reason.InField(reason.NotOneOf(r.AfterCommit, "run", "drop"), "after_commit")
 	}
+	if r.NoEffect && r.AfterCommit == "run" {
+		return reason.InField(reason.New(reason.InvalidField, "omit one of the two",
+			"a transaction with no_effect cannot run its after-commit actions"), "after_commit")
+	}
 	if r.Note == "" || len(r.Note) > l.MaxNoteBytes {
 		return reason.InField(reason.New(reason.InvalidField,
 			fmt.Sprintf("describe what you found and did, in 1 to %d bytes", l.MaxNoteBytes), "it has %d bytes", len(r.Note)), "note")
@@ -83,7 +87,11 @@ func (g *guard) Resolve(ctx context.Context, id string, r wire.Resolution) (wire
 		return wire.Transaction{}, err
 	}
 	t, err := g.next.Resolve(c.all(ctx), id, r)
-	g.audit.action(c, id, r.Note, err)
+	var statement []any
+	if r.NoEffect {
+		statement = []any{"no_effect", true}
+	}
+	g.audit.action(c, id, r.Note, err, statement...)
 	return g.redact(c, t, err)
 }
 

@@ -62,6 +62,7 @@ var wireCodes = map[reason.Code]wireCode{
 	reason.CommitAsked:            {codes.FailedPrecondition, 409},
 	reason.AlreadyDecided:         {codes.FailedPrecondition, 409},
 	reason.NotAHazard:             {codes.FailedPrecondition, 409},
+	reason.EffectPossible:         {codes.FailedPrecondition, 409},
 	reason.NotDecided:             {codes.FailedPrecondition, 409},
 	reason.BranchEnded:            {codes.FailedPrecondition, 409},
 	reason.AlreadySettled:         {codes.FailedPrecondition, 409},

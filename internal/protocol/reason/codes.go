@@ -52,6 +52,7 @@ const (
 	CommitAsked            Code = "COMMIT_ASKED"             // step after the commit was requested
 	AlreadyDecided         Code = "ALREADY_DECIDED"          // step or lock of a decided transaction
 	NotAHazard             Code = "NOT_A_HAZARD"             // resolve of a transaction without an open hazard
+	EffectPossible         Code = "EFFECT_POSSIBLE"          // no_effect contradicts the transaction's record
 	NotDecided             Code = "NOT_DECIDED"              // settle of a branch of an undecided transaction
 	BranchEnded            Code = "BRANCH_ENDED"             // settle of a branch that owes no response
 	AlreadySettled         Code = "ALREADY_SETTLED"          // settle of a branch settled with the other outcome

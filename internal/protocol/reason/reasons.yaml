@@ -187,7 +187,7 @@ rejections:
       final: true
       client: true
       summary: the key's transaction aborted with a hazard
-      doc: Some of the holder's work may have taken effect. Repair it, and submit what is missing under a new key.
+      doc: Some of the holder's work may have taken effect. If an operator finds that none has, `assent txn resolve --no-effect` may free the key. Otherwise repair it, and submit what is missing under a new key.
     - code: DUPLICATE_LINE
       http: 409
       grpc: ALREADY_EXISTS
@@ -295,6 +295,11 @@ rejections:
       grpc: FAILED_PRECONDITION
       summary: resolve of a transaction without an open hazard
       doc: There is nothing to resolve, or not yet.
+    - code: EFFECT_POSSIBLE
+      http: 409
+      grpc: FAILED_PRECONDITION
+      summary: no_effect contradicts the transaction's record
+      doc: "`no_effect` needs an aborted transaction that is not restored, and whose hazards are all `unknown`. Resolve it without that field."
     - code: NOT_DECIDED
       http: 409
       grpc: FAILED_PRECONDITION

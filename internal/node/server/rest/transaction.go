@@ -61,6 +61,7 @@ type OperationBody struct {
 type ResolveBody struct {
 	Note        string `json:"note"`
 	AfterCommit string `json:"after_commit,omitzero"` // run or drop
+	NoEffect    bool   `json:"no_effect,omitzero"`
 }
 
 // SettleBody is the body of POST /v1/transactions/{id}/branches/{branch}:settle.
@@ -95,6 +96,8 @@ type Transaction struct {
 	Restored    bool     `json:"restored,omitzero"`
 
 	IdempotencyKey string `json:"idempotency_key,omitzero"`
+	KeyFreeable    bool   `json:"key_freeable,omitzero"`
+	KeyFreed       bool   `json:"key_freed,omitzero"`
 
 	Labels      map[string]string `json:"labels,omitempty"`
 	Keys        []ServiceLockBody `json:"keys,omitempty"`

@@ -38,6 +38,7 @@ func (l *shardLog) elect() {
 	}
 	cfg := shard.DefaultConfig()
 	cfg.Shard, cfg.Shards, cfg.HashCheckIntervalUs, cfg.RetentionMs = l.index, uint32(w.opt.Shards), 0, 1
+	cfg.DoubtUs = 100 * ms
 	cfg.MaxEntryBytes = 1 + w.IntN(2)<<16 // with tiny entries, a failover can separate any two records
 	r := &replica{log: l, archived: w.IntN(len(l.forgotten) + 1), waiting: map[shard.Token]func(*shard.Reply){}}
 	r.Driver = sim.NewDriver(&w.World, sim.Host{Propose: r.propose, Reply: r.reply, Call: r.call})

@@ -21,7 +21,9 @@ type request struct {
 	begin  []byte
 
 	votesNo, disobeys bool // what its participant will do
+	doubted           bool // it has an action instead, whose first response is lost, and whose retries are refused
 	committed, hazard bool // what has happened
+	resolved, freed   bool // what the operator has achieved
 }
 
 func (w *world) newRequest(caller string, k scopedKey) {
@@ -30,12 +32,13 @@ func (w *world) newRequest(caller string, k scopedKey) {
 	q := &request{
 		w: w, scopedKey: k, caller: caller, id: txnid.New(w.time().WallMs, random).ForKey(k.key),
 		labels:  sim.Pick(w.Dice, "", txn.LabelsOf(map[string]string{"a": "b"})),
-		votesNo: w.fault(w.opt.NoPct), disobeys: w.fault(w.opt.HazardPct),
+		votesNo: w.fault(w.opt.NoPct), disobeys: w.fault(w.opt.HazardPct), doubted: w.fault(w.opt.HazardPct / 2),
 	}
-	q.begin = txn.AppendBegin(nil, &txn.Begin{
-		ID: q.id, TimeoutMs: sim.Pick[uint32](w.Dice, 30, 2000),
-		Branches: []txn.BeginBranch{{Service: "bank", Generation: 1, Isolated: true, Ops: [][]byte{[]byte("1")}}},
-	})
+	branch := txn.BeginBranch{Service: "bank", Generation: 1, Isolated: true, Ops: [][]byte{[]byte("1")}}
+	if q.doubted {
+		branch.Action = &txn.Action{Name: "charge", Kind: txn.Undoable}
+	}
+	q.begin = txn.AppendBegin(nil, &txn.Begin{ID: q.id, TimeoutMs: sim.Pick[uint32](w.Dice, 30, 2000), Branches: []txn.BeginBranch{branch}})
 	w.requests[q.id] = q
 	q.attempt()
 }
@@ -123,6 +126,8 @@ func (q *request) finishWith(t *txn.Txn, replayed sim.Situation) {
 	case t.Abort != nil && !t.Hazard(): // its acknowledgments are not in the log yet
 		q.retry()
 		return
+	case w.requests[t.ID].freed && !t.KeyFreed(): // the key was freed while the response was on its way
+		w.Hit(blockedByHazard)
 	case holder == nil || holder.id != t.ID || holder.committed != (t.Abort == nil):
 		w.Fail("%s got the %s transaction %s, which the log does not show as the holder of %v", q.id, t.Status, t.ID, q.scopedKey)
 	case t.Owner != q.caller && t.Owner != "" && q.caller != "":

@@ -2,11 +2,12 @@
 //
 // Two identities send each key many times, under different ids: all at once, while its holder is being forgotten, and
 // long afterwards. Some keys also arrive without an identity, or at a node where authentication is optional.
-// Participants vote no, time out, and commit against the decision. Leaders are killed or deposed, and each has an
-// archive whose writer lags behind its replica.
+// Participants vote no, time out, commit against the decision, and leave an action in doubt. An operator resolves the
+// hazards, and frees keys. Leaders are killed or deposed, and each has an archive whose writer lags behind its replica.
 //
 // The auditor keeps its own table of holders, from the log and the participants. No transaction may begin while another
 // with its key is open, has committed or has left a hazard, and every request must get a response that agrees with that.
+// The operator can free the key of a doubted action, but never that of a branch which is known to have committed.
 // A holder without an owner counts for every identity, and every holder counts for a request without an identity.
 package keys
 
@@ -35,6 +36,9 @@ var (
 	replayedFromArchive = situations.New("a request got a committed holder from the archive")
 	ranAfterAbort       = situations.New("a request waited for a holder that aborted")
 	blockedByHazard     = situations.New("a hazard kept its key")
+	ranAfterFreeing     = situations.New("a transaction began with a key that the operator had freed")
+	freedAfterResolving = situations.New("the operator freed the key of a transaction that was already resolved")
+	freeingRejected     = situations.New("the operator could not free the key of a branch that has committed")
 	rejectedByLog       = situations.New("the log rejected the second of two BEGINs in flight")
 	lookupOutdated      = situations.New("a holder was in neither the state nor the part of the archive that was read")
 	waitCanceled        = situations.New("a request stopped waiting for an open holder")
@@ -63,6 +67,7 @@ type world struct {
 	requests map[txnid.ID]*request
 	pending  int
 	holders  map[scopedKey]*request
+	freed    map[scopedKey]bool
 
 	forgottenMs uint64 // the latest timestamp of any forgotten id
 }
@@ -70,6 +75,7 @@ type world struct {
 // Run runs one seed.
 func Run(seed uint64, lines *sim.Lines) sim.Result {
 	w := &world{World: sim.NewWorld(seed, 11, lines), requests: map[txnid.ID]*request{}, holders: map[scopedKey]*request{}}
+	w.freed = map[scopedKey]bool{}
 	w.opt = options{
 		Shards: 1 + w.IntN(3), FailoverUs: w.Every(75, 200*ms, 5*second), ArchiveLagUs: w.Every(80, ms, 2*second),
 		NoPct: w.Pct(80, 60), HangPct: w.Pct(50, 30), HazardPct: w.Pct(40, 20),
@@ -144,6 +150,9 @@ func (w *world) audit(e *txn.Effect) {
 				q.id, q.scopedKey, holder.id, holder.committed, holder.hazard)
 		}
 		w.holders[q.scopedKey] = q
+		if w.freed[q.scopedKey] {
+			w.Hit(ranAfterFreeing)
+		}
 	case e.Kind == txn.EffectBeginRejected && w.holders[q.scopedKey] != nil:
 		w.Hit(rejectedByLog)
 	case e.Kind == txn.EffectBeginRejected && w.holderAgainst(q) != nil:
@@ -154,6 +163,10 @@ func (w *world) audit(e *txn.Effect) {
 		q.committed = e.Txn.Abort == nil
 	case e.Kind == txn.EffectEnded && !q.committed && !q.hazard:
 		delete(w.holders, q.scopedKey)
+	case e.Kind == txn.EffectEnded && !q.committed:
+		q.resolveLater()
+	case e.Kind == txn.EffectResolved:
+		q.auditResolved(e)
 	}
 }
 
@@ -162,6 +175,11 @@ func (w *world) serve(c *shard.Call) shard.ResponseKind {
 	switch q := w.requests[c.ID]; {
 	case w.fault(w.opt.HangPct):
 		return shard.Indefinite
+	case c.Phase == shard.PhaseDo && !q.hazard:
+		q.hazard = true
+		return shard.Indefinite
+	case c.Phase == shard.PhaseDo:
+		return shard.Refused
 	case c.Phase == shard.PhasePrepare && q.votesNo:
 		return shard.VoteNo
 	case c.Phase == shard.PhasePrepare:

@@ -181,6 +181,9 @@ func (g *Generator) ending() []byte {
 		return txn.AppendForget(nil, c)
 	case g.chance(15):
 		resolve := pick(g, txn.AppendResolve(nil, t.ID, "note"), txn.AppendResolveMessages(nil, t.ID, "note", g.chance(50)))
+		if g.State.Level() >= txn.LevelNoEffect && g.chance(40) {
+			resolve = txn.AppendResolveNoEffect(nil, t.ID, "none")
+		}
 		return g.audited(txn.AuditResolve, t.ID.String(), resolve)
 	case g.chance(20):
 		c := txn.SettleCmd{ID: t.ID, Branch: g.anyBranch(t), Committed: g.chance(50), Reason: "r"}
