@@ -6,9 +6,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"log/slog"
-	"net/http"
+	"net"
 	"os"
-	"time"
+	"os/signal"
+	"syscall"
 
 	_ "github.com/go-sql-driver/mysql"
 
@@ -50,7 +51,8 @@ func ExampleMySQLPrepared() {
 	defer db.Close()
 	db.SetMaxOpenConns(32) // on MariaDB, each prepared branch keeps a connection
 	db.SetMaxIdleConns(32)
-	ctx := context.Background()
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
 	if _, err := db.ExecContext(ctx, walletSchema); err != nil {
 		slog.Error("create the table", "error", err)
 		return
@@ -64,13 +66,11 @@ func ExampleMySQLPrepared() {
 		return
 	}
 	defer p.Close()
-	mux := http.NewServeMux()
-	mux.Handle("/assent/", p.Handler())
-	go func() {
-		if err := p.Register(ctx, "http://127.0.0.1:7070", "http://wallets.internal:8080/assent"); err != nil {
-			slog.Error("register", "error", err)
-		}
-	}()
-	server := &http.Server{Addr: ":8080", Handler: mux, ReadHeaderTimeout: 5 * time.Second}
-	slog.Error("serve", "error", server.ListenAndServe())
+	listener, err := net.Listen("tcp", ":8080")
+	if err == nil { // ASSENT_URL names the coordinator
+		err = p.Serve(ctx, listener, participant.ServeConfig{URL: "http://wallets.internal:8080/assent"})
+	}
+	if err != nil {
+		slog.Error("serve", "error", err)
+	}
 }

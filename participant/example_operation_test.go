@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -13,30 +14,33 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// changeShelf returns a function that runs a statement with the payload's count and item.
-func changeShelf(statement string) func(context.Context, *sql.Tx, participant.Request) error {
-	return func(ctx context.Context, tx *sql.Tx, r participant.Request) error {
-		var args struct {
-			Item  string
-			Count uint32
-		}
-		if err := r.Decode(&args); err != nil {
-			return err
-		}
-		result, err := tx.ExecContext(ctx, statement, args.Count, args.Item)
-		if err != nil {
-			return err
-		}
-		rows, err := result.RowsAffected()
-		if err == nil && rows == 0 {
-			return participant.No("not enough of " + args.Item)
-		}
-		return err
-	}
+type Take struct { // {"op":"take","item":"bolt","count":3}
+	Item  string `json:"item"`
+	Count uint32 `json:"count"`
+	Note  string `json:"note,omitzero"`
 }
 
-// A service declares its operations, so that clients send only {"op":"take","item":"bolt","count":3} and
-// name no lock keys.
+func reserve(ctx context.Context, tx *sql.Tx, _ participant.Request, t Take) (left int, err error) {
+	err = tx.QueryRowContext(ctx, `UPDATE shelf SET reserved = reserved + ?1 WHERE item = ?2 AND count - reserved >= ?1
+		RETURNING count - reserved`, t.Count, t.Item).Scan(&left)
+	if errors.Is(err, sql.ErrNoRows) {
+		return 0, participant.No("not enough of " + t.Item)
+	}
+	return left, err
+}
+
+// With PostgreSQLPrepared or MySQLPrepared, reserve would change count, and there would be no confirm and no cancel.
+func confirm(ctx context.Context, tx *sql.Tx, _ participant.Request, t Take) error {
+	_, err := tx.ExecContext(ctx, `UPDATE shelf SET count = count - ?1, reserved = reserved - ?1 WHERE item = ?2`, t.Count, t.Item)
+	return err
+}
+
+func cancel(ctx context.Context, tx *sql.Tx, _ participant.Request, t Take) error {
+	_, err := tx.ExecContext(ctx, `UPDATE shelf SET reserved = reserved - ?1 WHERE item = ?2`, t.Count, t.Item)
+	return err
+}
+
+// A service declares its operations, so that clients name no lock keys.
 func ExampleOperation() {
 	dir, err := os.MkdirTemp("", "shelf")
 	if err != nil {
@@ -56,22 +60,11 @@ func ExampleOperation() {
 		return
 	}
 
-	reserve := changeShelf(`UPDATE shelf SET reserved = reserved + ?1 WHERE item = ?2 AND count - reserved >= ?1`)
 	ctx := context.Background()
+	take := participant.Operation{Locks: []participant.LockTemplate{{Key: "item/{item}"}}}.
+		WithPrepare(reserve).WithCommit(confirm).WithRollback(cancel)
 	p, err := participant.New(ctx, participant.Config{
-		Service: "shelf", DB: db, Dialect: participant.SQLite(),
-		Operations: map[string]participant.Operation{
-			"take": {
-				Params: map[string]string{"item": "string", "count": "integer"},
-				Locks:  []participant.LockTemplate{{Key: "item/{item}"}},
-				Prepare: func(ctx context.Context, tx *sql.Tx, r participant.Request) (json.RawMessage, error) {
-					return nil, reserve(ctx, tx, r)
-				},
-				// With PostgreSQLPrepared or MySQLPrepared, Prepare would change count, and these would be nil.
-				Commit:   changeShelf(`UPDATE shelf SET count = count - ?1, reserved = reserved - ?1 WHERE item = ?2`),
-				Rollback: changeShelf(`UPDATE shelf SET reserved = reserved - ?1 WHERE item = ?2`),
-			},
-		},
+		Service: "shelf", DB: db, Dialect: participant.SQLite(), Operations: map[string]participant.Operation{"take": take},
 	})
 	if err != nil {
 		fmt.Println(err)
@@ -79,7 +72,7 @@ func ExampleOperation() {
 	}
 	defer p.Close()
 
-	// A real service would serve p.Handler() and call p.Register, which sends these declarations.
+	// A real service would call p.Serve, which registers these declarations.
 	declared, err := json.Marshal(p.Registration("http://shelf.internal:8080/assent").Operations)
 	fmt.Println(string(declared), err)
 
@@ -92,7 +85,7 @@ func ExampleOperation() {
 		fmt.Printf("%s %q %v\n", vote.Vote, vote.Reason, err)
 	}
 	// Output:
-	// {"take":{"params":{"count":"integer","item":"string"},"locks":[{"key":"item/{item}"}]}} <nil>
+	// {"take":{"params":{"item":"string"},"locks":[{"key":"item/{item}"}]}} <nil>
 	// yes "" <nil>
 	// no "not enough of bolt" <nil>
 }

@@ -6,9 +6,10 @@ import (
 	"encoding/json"
 	"errors"
 	"log/slog"
-	"net/http"
+	"net"
 	"os"
-	"time"
+	"os/signal"
+	"syscall"
 
 	_ "github.com/jackc/pgx/v5/stdlib"
 
@@ -57,7 +58,8 @@ func ExamplePostgreSQLPrepared() {
 		return
 	}
 	defer db.Close()
-	ctx := context.Background()
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
 	p, err := participant.New(ctx, participant.Config{
 		Service: "stock", DB: db, Dialect: participant.PostgreSQLPrepared(), Preparer: stock{},
 		// Clients lock the items that they pick. At SERIALIZABLE, operations on different items
@@ -69,14 +71,11 @@ func ExamplePostgreSQLPrepared() {
 		return
 	}
 	defer p.Close()
-	mux := http.NewServeMux()
-	mux.Handle("/assent/", p.Handler())
-	go func() {
-		// Register retries until the coordinator accepts the registration.
-		if err := p.Register(ctx, "http://127.0.0.1:7070", "http://stock.internal:8080/assent"); err != nil {
-			slog.Error("register", "error", err)
-		}
-	}()
-	server := &http.Server{Addr: ":8080", Handler: mux, ReadHeaderTimeout: 5 * time.Second}
-	slog.Error("serve", "error", server.ListenAndServe())
+	listener, err := net.Listen("tcp", ":8080")
+	if err == nil { // ASSENT_URL names the coordinator
+		err = p.Serve(ctx, listener, participant.ServeConfig{URL: "http://stock.internal:8080/assent"})
+	}
+	if err != nil {
+		slog.Error("serve", "error", err)
+	}
 }

@@ -90,7 +90,7 @@ func Example() {
 	mux.Handle("/assent/", p.Handler())
 	server := httptest.NewServer(mux)
 	defer server.Close()
-	// A real service would call p.Register(ctx, "http://127.0.0.1:7070", "http://seats.internal:8080/assent").
+	// A real service would call p.Serve.
 
 	// Simulate the coordinator's calls.
 	call := func(phase, fields string) {

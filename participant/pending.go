@@ -2,6 +2,7 @@ package participant
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/assent-tx/assent/discovery"
@@ -15,6 +16,9 @@ import (
 //
 // Do not run it at startup, where one bad message would prevent every restart. It cannot see work that begins later.
 func CheckPending(ctx context.Context, nodes *discovery.Nodes, cfg Config) (problems []string, err error) {
+	if cfg.Service == "" {
+		return nil, errors.New("participant: Config.Service is empty")
+	}
 	if err := cfg.completeActions(); err != nil {
 		return nil, fmt.Errorf("participant: %w", err)
 	}

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"database/sql"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
@@ -22,7 +21,7 @@ func outbox(ctx context.Context, s *env) error {
 		return err
 	}
 	mail, err := s.start(ctx, `CREATE TABLE mails (id INTEGER)`, participant.Config{
-		Service: "example-mail", Actions: map[string]participant.Action{"send": {Do: send}},
+		Service: "example-mail", Actions: map[string]participant.Action{"send": participant.Action{}.WithDo(send)},
 	})
 	if err != nil {
 		return err
@@ -72,7 +71,7 @@ func placeOrder(ctx context.Context, client *assent.Client, shop *service, order
 	}, assent.WithCheck("example-shop", "stored", nil), assent.WithIdleTimeout(3*time.Second))
 }
 
-func send(ctx context.Context, tx *sql.Tx, order json.RawMessage) (json.RawMessage, error) {
-	_, err := tx.ExecContext(ctx, `INSERT INTO mails VALUES (?)`, string(order))
+func send(ctx context.Context, tx *sql.Tx, order int) (any, error) {
+	_, err := tx.ExecContext(ctx, `INSERT INTO mails VALUES (?)`, order)
 	return nil, err
 }

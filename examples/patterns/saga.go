@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"database/sql"
-	"encoding/json"
 	"errors"
 	"fmt"
 
@@ -39,24 +38,20 @@ const bookings = `CREATE TABLE booking (id INTEGER PRIMARY KEY, trip INTEGER, st
 // booking returns the actions of a service with the given capacity. Do returns the booking's ID, which Undo
 // (the compensation) uses to cancel it.
 func booking(places int) map[string]participant.Action {
-	return map[string]participant.Action{"book": {
-		Do: func(ctx context.Context, tx *sql.Tx, trip json.RawMessage) (json.RawMessage, error) {
-			var taken, id int
-			if err := tx.QueryRowContext(ctx, `SELECT count(*) FROM booking WHERE state = 'booked'`).Scan(&taken); err != nil {
-				return nil, err
-			}
-			if taken >= places {
-				return nil, participant.No("fully booked")
-			}
-			if err := tx.QueryRowContext(ctx, `INSERT INTO booking (trip, state) VALUES (?, 'booked') RETURNING id`,
-				string(trip)).Scan(&id); err != nil {
-				return nil, err
-			}
-			return json.Marshal(id)
-		},
-		Undo: func(ctx context.Context, tx *sql.Tx, _, id json.RawMessage) error {
-			_, err := tx.ExecContext(ctx, `UPDATE booking SET state = 'cancelled' WHERE id = ?`, string(id))
-			return err
-		},
-	}}
+	book := func(ctx context.Context, tx *sql.Tx, trip int) (id int, err error) {
+		var taken int
+		if err := tx.QueryRowContext(ctx, `SELECT count(*) FROM booking WHERE state = 'booked'`).Scan(&taken); err != nil {
+			return 0, err
+		}
+		if taken >= places {
+			return 0, participant.No("fully booked")
+		}
+		err = tx.QueryRowContext(ctx, `INSERT INTO booking (trip, state) VALUES (?, 'booked') RETURNING id`, trip).Scan(&id)
+		return id, err
+	}
+	cancel := func(ctx context.Context, tx *sql.Tx, _, id int) error {
+		_, err := tx.ExecContext(ctx, `UPDATE booking SET state = 'cancelled' WHERE id = ?`, id)
+		return err
+	}
+	return map[string]participant.Action{"book": participant.Action{}.WithDo(book).WithUndo(cancel)}
 }

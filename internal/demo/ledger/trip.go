@@ -3,7 +3,6 @@ package ledger
 import (
 	"context"
 	"database/sql"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -46,7 +45,9 @@ func OpenHotel(dir, name string) (*Hotel, error) {
 	if _, err = db.Exec(hotelSchema); err == nil {
 		h.part, err = participant.New(context.Background(), participant.Config{
 			Service: name, DB: db, Dialect: participant.SQLite(), Logger: slog.New(slog.DiscardHandler),
-			Actions: map[string]participant.Action{"book": {Do: h.book, Undo: cancelBooking}, "mail": {Do: mailGuest}},
+			Actions: map[string]participant.Action{
+				"book": participant.Action{}.WithDo(h.book).WithUndo(cancelBooking), "mail": participant.Action{}.WithDo(mailGuest),
+			},
 		})
 	}
 	if err != nil {
@@ -55,26 +56,25 @@ func OpenHotel(dir, name string) (*Hotel, error) {
 	return h, nil
 }
 
-func (h *Hotel) book(ctx context.Context, tx *sql.Tx, night json.RawMessage) (json.RawMessage, error) {
+func (h *Hotel) book(ctx context.Context, tx *sql.Tx, night int) (booking int64, err error) {
 	txn, _ := participant.TransactionFromContext(ctx)
-	var booking int64
-	err := tx.QueryRowContext(ctx, `INSERT INTO booking (txn, night) SELECT ?1, ?2
-		WHERE (SELECT COUNT(*) FROM booking WHERE night = ?2 AND undone = 0) < ?3 RETURNING rowid`, txn, string(night), rooms).Scan(&booking)
+	err = tx.QueryRowContext(ctx, `INSERT INTO booking (txn, night) SELECT ?1, ?2
+		WHERE (SELECT COUNT(*) FROM booking WHERE night = ?2 AND undone = 0) < ?3 RETURNING rowid`, txn, night, rooms).Scan(&booking)
 	if errors.Is(err, sql.ErrNoRows) {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		h.trips[txn] = true
-		return nil, participant.No("the hotel is full")
+		return 0, participant.No("the hotel is full")
 	}
-	return fmt.Append(nil, booking), err
+	return booking, err
 }
 
-func cancelBooking(ctx context.Context, tx *sql.Tx, _, booking json.RawMessage) error {
-	_, err := tx.ExecContext(ctx, `UPDATE booking SET undone = undone + 1 WHERE rowid = ?`, string(booking))
+func cancelBooking(ctx context.Context, tx *sql.Tx, _ int, booking int64) error {
+	_, err := tx.ExecContext(ctx, `UPDATE booking SET undone = undone + 1 WHERE rowid = ?`, booking)
 	return err
 }
 
-func mailGuest(ctx context.Context, tx *sql.Tx, _ json.RawMessage) (json.RawMessage, error) {
+func mailGuest(ctx context.Context, tx *sql.Tx, _ string) (any, error) {
 	txn, _ := participant.TransactionFromContext(ctx)
 	_, err := tx.ExecContext(ctx, `INSERT INTO mail (txn) VALUES (?)`, txn)
 	return nil, err

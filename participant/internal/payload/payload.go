@@ -160,7 +160,7 @@ func (t *Type) Param(name string) string {
 		return ""
 	}
 	s, suffix := f.shape, ""
-	if s.kind == list {
+	if s.kind == list && s.element.goType.Kind() != reflect.Uint8 { // bytes are a string in base64
 		s, suffix = s.element, "[]"
 	}
 	switch zero := reflect.Zero(s.goType); {
