@@ -11,7 +11,7 @@
 //	}
 //
 // The coordinator is the real one, so locks, timeouts and retries behave as in production. Add your own
-// services with Register, and databases with StartAgent. To test a participant on its own, use rm/rmtest.
+// services with Serve or Register, and databases with StartAgent. To test a participant on its own, use rm/rmtest.
 // A unit test of a local commit needs only a Recorder.
 package assenttest
 
