@@ -126,8 +126,9 @@ func (s *sqlActions) resolve(ctx context.Context, c *Call) (context.Context, *Ca
 	}
 	resolved := *c
 	resolved.action = &action
-	// An action is recorded like a branch with one operation that commits in one phase.
-	resolved.OnePhase, resolved.Count, resolved.Digest = true, 1, Digest(c.Operations)
+	if action.external == nil { // it is recorded like a branch with one operation that commits in one phase
+		resolved.OnePhase, resolved.Count, resolved.Digest = true, 1, Digest(c.Operations)
+	}
 	resolved.judgment = action.judge(c.Action, c.Phase, c.misfitPolicy, c.Operations[0])
 	if c.fields != nil {
 		*c.fields = fieldReport{checked: c.misfitPolicy.checksFields() && action.types.work.Closed(), dropped: resolved.judgment.dropped}

@@ -1,6 +1,7 @@
 package participant
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -98,21 +99,14 @@ type judgment struct {
 	misfit   *misfitError // what blocks the call, or nil
 	position int          // of that payload in its branch
 	dropped  []string     // the unknown fields, if they do not block the call
-	decoded  map[decodedKey]any
+	decoded  []decoded    // for the handlers that have not run yet, in their order
 }
 
-// decodedKey identifies a payload by its memory. So if a wrapper passes another payload to an adapter, that one is decoded.
-type decodedKey struct {
+// decoded is a payload and its value.
+type decoded struct {
 	as    *payload.Type
-	start *byte
-	bytes int
-}
-
-func keyOfDecoded(t *payload.Type, text json.RawMessage) decodedKey {
-	if len(text) == 0 {
-		return decodedKey{}
-	}
-	return decodedKey{t, &text[0], len(text)}
+	text  json.RawMessage
+	value any
 }
 
 // decode keeps the value of text for the handler, and returns its unknown fields. A nil type takes any payload.
@@ -124,10 +118,7 @@ func (j *judgment) decode(t *payload.Type, text json.RawMessage) (unknown []stri
 	if err != nil {
 		return nil, err
 	}
-	if j.decoded == nil {
-		j.decoded = make(map[decodedKey]any)
-	}
-	j.decoded[keyOfDecoded(t, text)] = value
+	j.decoded = append(j.decoded, decoded{t, text, value})
 	return unknown, nil
 }
 
@@ -147,16 +138,16 @@ func (j *judgment) block(position int, misfit *misfitError) {
 
 type judgmentKey struct{}
 
-// takeDecoded returns a payload's value from the call's judgment, or nil. It returns each value only once, because a
-// handler may change its argument before the database makes it run again.
+// takeDecoded returns the next value of the call's judgment if it is that of text, or else nil: a wrapper may have
+// replaced the payload. It returns each value only once, because a handler may change its argument before the database
+// makes it run again.
 func takeDecoded(ctx context.Context, t *payload.Type, text json.RawMessage) any {
 	j, ok := ctx.Value(judgmentKey{}).(*judgment)
-	if !ok {
+	if !ok || len(j.decoded) == 0 || j.decoded[0].as != t || !bytes.Equal(j.decoded[0].text, text) {
 		return nil
 	}
-	key := keyOfDecoded(t, text)
-	value := j.decoded[key]
-	delete(j.decoded, key)
+	value := j.decoded[0].value
+	j.decoded = j.decoded[1:]
 	return value
 }
 

@@ -27,7 +27,7 @@ type walker struct {
 }
 
 func (t *Type) walk(text []byte) *walker {
-	w := &walker{text: text, skipsOp: t.skipsOp}
+	w := &walker{text: text, skipsOp: t.skipsOp, path: make([][]byte, 0, 8), given: make([]bool, 0, 64)}
 	w.value(t.root)
 	return w
 }
@@ -49,6 +49,10 @@ func (w *walker) value(s *shape) {
 }
 
 func (w *walker) child(name []byte, s *shape) {
+	if s.kind == scalar && w.peek() != 'n' { // most values are, and there is nothing to report about them
+		w.skip()
+		return
+	}
 	w.path = append(w.path, name)
 	w.value(s)
 	w.path = w.path[:len(w.path)-1]
