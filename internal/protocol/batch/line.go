@@ -207,7 +207,9 @@ func LeadingID(line []byte) int {
 }
 
 // responseHeaders are the headers that affect how the coordinator reads a response.
-var responseHeaders = [...]string{"Content-Encoding", "Content-Type", "Date", "Location", "Retry-After", "Www-Authenticate"}
+var responseHeaders = [...]string{
+	"Assent-Dropped-Fields", "Assent-Fields", "Content-Encoding", "Content-Type", "Date", "Location", "Retry-After", "Www-Authenticate",
+}
 
 // appendResponse appends the line for the response to a call.
 func appendResponse(dst []byte, id, status int, header http.Header, body []byte) []byte {
