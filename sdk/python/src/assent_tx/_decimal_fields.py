@@ -12,7 +12,7 @@ type Schema = Mapping[str, Any]
 """A node of a pydantic core schema."""
 
 RAW_VALIDATORS = ("function-before", "function-wrap", "function-plain")
-_MAY_HAVE_FRACTIONS = (Decimal, dict, list)
+_MAY_HAVE_FRACTIONS = frozenset({Decimal, dict, list})
 _MAX_MEMBERS = 256  # remembered at one position, because the keys of a dict come from payloads
 
 
@@ -80,10 +80,13 @@ class Position:
             return str(value)
         if self._nodes and isinstance(value, dict):
             at = (self._matching(value) if self._has_tags else self)._at_member
-            return {k: at(k).quote(v, unquoted) if isinstance(v, _MAY_HAVE_FRACTIONS) else v for k, v in value.items()}
+            return {k: at(k).quote(v, unquoted) if type(v) in _MAY_HAVE_FRACTIONS else v for k, v in value.items()}
+        if self._nodes and isinstance(value, list) and not self._last_index:
+            quote = self._at_element(0).quote
+            return [quote(v, unquoted) if type(v) in _MAY_HAVE_FRACTIONS else v for v in value]
         if self._nodes and isinstance(value, list):
             return [
-                self._at_element(i).quote(v, unquoted) if isinstance(v, _MAY_HAVE_FRACTIONS) else v
+                self._at_element(i).quote(v, unquoted) if type(v) in _MAY_HAVE_FRACTIONS else v
                 for i, v in enumerate(value)
             ]
         unquoted.fractions.extend(_fractions(value))

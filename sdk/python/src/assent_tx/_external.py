@@ -3,9 +3,10 @@
 import asyncio
 import contextvars
 import inspect
+import threading
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import Future, ThreadPoolExecutor, wait
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
 from typing import Any
 
@@ -24,7 +25,7 @@ class ExternalCalls:
 
     def after_fork(self) -> None:
         self._threads = ThreadPoolExecutor(_MAX_THREADS, "assent-external")
-        self._deadlines: dict[Future[None], float] = {}
+        self._deadlines: dict[threading.Lock, float] = {}  # each call holds its lock until it ends
 
     def in_thread[T](self, function: Callable[..., T], *arguments: Any) -> Future[T]:
         return self._threads.submit(contextvars.copy_context().run, function, *arguments)
@@ -39,15 +40,15 @@ class ExternalCalls:
 
     @contextmanager
     def running(self, timeout: float) -> Iterator[None]:
-        ended: Future[None] = Future()
-        self._deadlines[ended] = time.monotonic() + timeout
-        try:
-            yield
-        finally:
-            self._deadlines.pop(ended, None)
-            ended.set_result(None)
+        with (held := threading.Lock()):
+            self._deadlines[held] = time.monotonic() + timeout
+            try:
+                yield
+            finally:
+                self._deadlines.pop(held, None)
 
     def wait(self) -> None:
         """Wait for the calls that are running now. After a call's timeout, the coordinator no longer waits either."""
-        for ended, deadline in self._deadlines.copy().items():
-            wait([ended], max(deadline - time.monotonic(), 0))
+        for held, deadline in self._deadlines.copy().items():
+            if held.acquire(timeout=max(deadline - time.monotonic(), 0)):
+                held.release()

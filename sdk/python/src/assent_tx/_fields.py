@@ -41,7 +41,7 @@ class _Choice:
 
     def __init__(self, node: Schema, owner: Schema, *, is_raw: bool, is_altered: bool):
         self.is_altered = is_altered  # the user's code may have replaced or rearranged the converted value
-        self._node, self._class = node, owner.get("cls")
+        self._node, self.cls = node, owner.get("cls")
         self.is_raw = is_raw or node["type"] == "any"
         self.takes_array = self.is_raw or node["type"] in _ARRAYS
         self.takes_object = self.is_raw or node["type"] not in _ARRAYS
@@ -73,8 +73,8 @@ class _Choice:
         if not (self.takes_object if isinstance(value, dict) else self.takes_array):
             return False
         if converted is not UNCONVERTED and not self.is_altered:
-            if self._class:
-                return type(converted) is self._class
+            if self.cls:
+                return type(converted) is self.cls
             if isinstance(value, dict) and not self.is_raw and not self._fits_mapping(value, converted):
                 return False
         return all(value[name] in allowed for name, allowed in self._tags.items() if name in value)
@@ -111,7 +111,6 @@ class _Shapes:
         self._choices: dict[int, list[_Choice]] = {}  # by the node's identity, which lasts because the schema is kept
         self._known: dict[frozenset[_Choice], Shape] = {}
         self._schema = schema
-        self.has_unions = _has_unions(schema)
 
     def of(self, nodes: Iterable[Schema]) -> Shape:
         choices = []
@@ -148,12 +147,6 @@ class _Shapes:
             yield _Choice(_ANY, {}, is_raw=True, is_altered=is_altered)
 
 
-def _has_unions(node: Any) -> bool:
-    if isinstance(node, dict):
-        return "choices" in node or any(map(_has_unions, node.values()))
-    return isinstance(node, list | tuple) and any(map(_has_unions, node))
-
-
 class Shape:
     """The choices that can apply at one place in a payload."""
 
@@ -165,7 +158,11 @@ class Shape:
         self._names = {name for choice in self._objects for name in (*choice.members, *choice.computed)}
         self._is_altered = any(choice.is_altered for choice in choices)
         self._can_drop = any(not choice.is_raw for choice in choices)
+        # If every choice has a class of its own, the class of a converted value alone shows which has taken it.
+        classes = {choice.cls: frozenset([choice]) for choice in choices if choice.cls and not choice.is_altered}
+        self._by_class = classes if len(classes) == len(choices) else {}
 
+    @cached_property
     def is_closed(self) -> bool:
         """Whether the payload itself, or each element of an array, can have unknown fields."""
         top = self._elements[-1] if self._arrays and not self._objects else self
@@ -178,14 +175,15 @@ class Shape:
     def unknown_fields(self, payload: Any, converted: Any = UNCONVERTED) -> list[str]:
         """Return the sorted paths of a payload's unknown fields. The payload need not be valid."""
         found: set[str] = set()
-        places: list[_Place] = [(self, "", [payload], [converted] if self._shapes.has_unions else None)]
+        places: list[_Place] = [(self, "", [payload], [converted] if self._reaches_union else None)]
         while places:
             shape, path, values, results = places.pop()
-            for narrowed, alike, converted_alike in shape._by_choice(values, results):
-                if narrowed._objects:
-                    places += narrowed._visit_objects(path, alike, converted_alike, found)
-                if narrowed._arrays:
-                    places += narrowed._visit_arrays(path, alike, converted_alike)
+            results = results and _without_roots(results)
+            if len(shape._choices) == 1:
+                shape._visit(path, values, results, found, places)
+                continue
+            for choices, (alike, converted_alike) in shape._by_choice(values, results).items():
+                self._shapes.among(choices)._visit(path, alike, converted_alike, found, places)
         return sorted(found)
 
     def without_keys(self, location: Sequence[str | int], payload: Any) -> Iterator[str]:
@@ -225,44 +223,69 @@ class Shape:
         count = max(map(len, lists), default=1)
         return [self._shapes.of(items[min(index, len(items) - 1)] for items in lists) for index in range(count)]
 
-    def _by_choice(self, values: _Values, results: _Values | None) -> Iterator[tuple[Shape, _Values, _Values | None]]:
-        """Group the values by the choices that may have taken them."""
-        results = results and list(map(_without_root, results))
-        if len(self._choices) == 1:
-            yield self, values, None if self._is_altered else results
-            return
+    @cached_property
+    def _reaches_union(self) -> bool:
+        """Whether the search needs the converted values here."""
+        seen, shapes = {self}, [self]
+        for shape in shapes:
+            if len(shape._choices) > 1:
+                return True
+            below = {shape._others, *shape._elements, *(member for _, _, member in shape._nested)} - seen
+            seen |= below
+            shapes += below
+        return False
+
+    def _by_choice(self, values: _Values, results: _Values | None) -> dict[frozenset[_Choice], tuple[_Values, _Values]]:
+        """Group the values, and their results, by the choices that may have taken them."""
         groups: dict[frozenset[_Choice], tuple[_Values, _Values]] = defaultdict(lambda: ([], []))
         for value, result in zip(values, results or repeat(UNCONVERTED), strict=False):
-            if isinstance(value, dict | list):
-                group = groups[frozenset([each for each in self._choices if each.may_have_taken(value, result)])]
-                group[0].append(value)
-                group[1].append(result)
-        for choices, (alike, converted) in groups.items():
-            shape = self._shapes.among(choices)
-            yield shape, alike, None if shape._is_altered else converted
+            if (choices := self._by_class.get(type(result))) is None:
+                if not isinstance(value, dict | list):
+                    continue
+                choices = frozenset([each for each in self._choices if each.may_have_taken(value, result)])
+            alike, converted = groups[choices]
+            alike.append(value)
+            converted.append(result)
+        return groups
 
-    def _visit_objects(self, path: str, values: _Values, results: _Values | None, found: set[str]) -> Iterator[_Place]:
-        objects, results = _only(dict, values, results)
-        prefix = f"{path}." if path else ""
-        if not self._is_open and not self._names.issuperset(chain.from_iterable(objects)):
+    def _visit(
+        self, path: str, values: _Values, results: _Values | None, found: set[str], places: list[_Place]
+    ) -> None:
+        """Add the unknown fields of the values to `found`, and the places within the values to `places`."""
+        results = None if self._is_altered else results
+        if self._objects:
+            self._visit_objects(f"{path}." if path else "", *_only(dict, values, results), found, places)
+        if self._arrays:
+            self._visit_arrays(f"{path}[]", *_only(list, values, results), places)
+
+    def _visit_objects(
+        self, prefix: str, objects: _Values, results: _Values | None, found: set[str], places: list[_Place]
+    ) -> None:
+        if not objects:
+            return
+        if not self._is_open and not all(map(self._names.issuperset, objects)):
             members = chain.from_iterable(each.items() for each in objects)
             found.update(prefix + name for name, value in members if value is not None and name not in self._names)
-        for name, attribute, shape in self._nested if objects else ():
-            converted = results and attribute and [_attribute(result, attribute) for result in results]
-            yield shape, prefix + name, [each.get(name) for each in objects], converted or None
-        if self._is_open and objects and self._others._can_drop:
+        for name, attribute, shape in self._nested:
+            converted = None
+            if results and attribute and shape._reaches_union:
+                converted = [_attribute(result, attribute) for result in results]
+            places.append((shape, prefix + name, [each.get(name) for each in objects], converted))
+        if self._is_open and (shape := self._others)._can_drop:
             others = [value for each in objects for name, value in each.items() if name not in self._names]
-            pairs = zip(objects, results, strict=True) if results and not self._names else ()
-            yield self._others, prefix + "*", others, [item for pair in pairs for item in _items(*pair)] or None
+            converted = None
+            if results and not self._names and shape._reaches_union:
+                converted = list(chain.from_iterable(map(_items, objects, results, strict=True)))
+            places.append((shape, prefix + "*", others, converted))
 
-    def _visit_arrays(self, path: str, values: _Values, results: _Values | None) -> Iterator[_Place]:
-        arrays, results = _only(list, values, results)
-        for index, shape in enumerate(self._elements if arrays else ()):
-            if shape._can_drop:
+    def _visit_arrays(self, path: str, arrays: _Values, results: _Values | None, places: list[_Place]) -> None:
+        for index, shape in enumerate(self._elements):
+            if arrays and shape._can_drop:
                 part = slice(index, None if index == len(self._elements) - 1 else index + 1)
-                pairs = zip(arrays, results, strict=True) if results else ()
-                converted = [item for pair in pairs for item in _items(*pair)[part]]
-                yield shape, path + "[]", [item for each in arrays for item in each[part]], converted or None
+                converted = None
+                if results and shape._reaches_union:
+                    converted = [item for each in map(_items, arrays, results, strict=True) for item in each[part]]
+                places.append((shape, path, [item for each in arrays for item in each[part]], converted))
 
 
 def _only(kind: type, values: _Values, results: _Values | None) -> tuple[_Values, _Values | None]:
@@ -272,10 +295,11 @@ def _only(kind: type, values: _Values, results: _Values | None) -> tuple[_Values
     return kept, results
 
 
-def _without_root(result: Any) -> Any:
-    while getattr(type(result), "__pydantic_root_model__", False):
-        result = result.root
-    return result
+def _without_roots(results: _Values) -> _Values:
+    """Replace each `RootModel` with its value."""
+    while roots := {kind for kind in set(map(type, results)) if getattr(kind, "__pydantic_root_model__", False)}:
+        results = [result.root if type(result) in roots else result for result in results]
+    return results
 
 
 def _attribute(result: Any, name: str) -> Any:

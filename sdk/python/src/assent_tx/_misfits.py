@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from . import _json
 from ._errors import Refusal
@@ -38,7 +38,7 @@ class Policy:
 
     def check(self, handler: str, unknown: Sequence[str]) -> None:
         """Raise Misfit unless the handler may run without these fields."""
-        if self.is_strict and any(_token(path) not in self.ignored for path in unknown):
+        if unknown and self.is_strict and any(_token(path) not in self.ignored for path in unknown):
             raise unknown_fields(handler, unknown)
 
     def report(self, *, is_closed: bool, dropped: Sequence[str]) -> dict[str, str]:
@@ -49,10 +49,14 @@ class Policy:
         return headers
 
 
+_POLICIES = {"decline": Policy(declines=True, is_strict=True), "refuse": Policy(is_strict=True), None: Policy()}
+
+
 def policy_of(headers: Mapping[str, str]) -> Policy:
-    mode = headers.get("assent-on-misfit")
-    ignored = headers.get("assent-ignore-fields", "") if mode == "decline" else ""
-    return Policy(mode == "decline", mode in ("decline", "refuse"), frozenset(ignored.replace(",", " ").split()))
+    policy = _POLICIES.get(headers.get("assent-on-misfit"), _POLICIES[None])
+    if policy.declines and (ignored := headers.get("assent-ignore-fields")):
+        return replace(policy, ignored=frozenset(ignored.replace(",", " ").split()))
+    return policy
 
 
 def declined(misfits: Sequence[Misfit]) -> Response:
