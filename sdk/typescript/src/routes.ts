@@ -5,8 +5,8 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { UsageError } from "./errors.js";
 
 const MAX_BODY_BYTES = 20 << 20;
-/** The Fetch API does not say when a response is sent, so a server gets this long for it. */
-const FETCH_DELIVERY_MS = 100;
+/** How long a server gets to send a response if it does not say when it has, as with the Fetch API. */
+const DELIVERY_MS = 100;
 
 /** A request from the coordinator. The names of its headers are in lowercase. */
 export interface IncomingCall {
@@ -49,7 +49,7 @@ export interface FastifyScope {
 }
 
 interface FastifyReply {
-  raw: ServerResponse;
+  raw?: ServerResponse;
   code(status: number): unknown;
   headers(values: Record<string, string>): unknown;
 }
@@ -81,7 +81,7 @@ export async function serveFetch(serve: Serve, request: Request): Promise<Respon
     url: request.url,
     headers: Object.fromEntries(request.headers),
     body: await (request.bodyUsed ? keptBody(undefined) : readBody(request.body ?? [])),
-    delivered: () => sleep(FETCH_DELIVERY_MS),
+    delivered: () => sleep(DELIVERY_MS),
   }));
   return new Response(body, { status, headers });
 }
@@ -93,13 +93,13 @@ function sendable(headers: Record<string, string>, request: IncomingMessage): Re
   return others;
 }
 
-async function readNode(request: NodeRequest, response: ServerResponse): Promise<IncomingCall> {
+async function readNode(request: NodeRequest, response: ServerResponse | undefined): Promise<IncomingCall> {
   return {
     method: request.method ?? "",
     url: request.url ?? "",
     headers: request.headers as IncomingCall["headers"], // only Set-Cookie is a list
     address: request.socket.remoteAddress,
-    delivered: () => finished(response),
+    delivered: () => (response ? finished(response) : sleep(DELIVERY_MS)),
     body: await (request.readableDidRead
       ? keptBody(request.rawBody ?? request.body)
       : readBody(request.iterator({ destroyOnReturn: false }))),
