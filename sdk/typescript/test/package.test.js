@@ -8,7 +8,7 @@ import { dirname, join, resolve } from "node:path";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
-import { cleanupsOf, createDatabase, listen, until } from "./support.js";
+import { cleanupsOf, createDatabase, listen, serverUrl, until } from "./support.js";
 
 const at = (path) => fileURLToPath(new URL(path, import.meta.url));
 const page = (name) => readFileSync(at(`../../../docs/guides/${name}.md`), "utf8");
@@ -51,12 +51,17 @@ test("the guide's example works with the tarball", async (t) => {
   await run([
     ...commands.find(([command]) => command === "npx"),
     "checkout.ts",
-    "payments.ts",
+    "payments.test.ts",
     "tenants.ts",
     "prisma-shop.ts",
     "drizzle.config.ts",
     "prisma.config.ts",
   ]);
+
+  await run([process.execPath, "payments.test.js"], {
+    ASSENT_BIN: resolve(process.env.ASSENT_BIN),
+    TEST_DSN: serverUrl("ASSENT_TEST_DSN"),
+  });
 
   /** Runs the shops against new databases, with the bank's agent, or else with the bank's `program`. */
   async function runShops(program, more) {
