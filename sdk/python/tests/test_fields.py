@@ -272,7 +272,7 @@ def test_an_action_that_cannot_decode_a_payload_still_judges_its_undo(annotation
 
     def cancel(db: object, payload: A, result: None) -> None: ...
 
-    action = Action(book, "book", False, lambda: None)
+    action = Action(book, False, lambda: None)
     action.undo(cancel)
     assert action._decode("undo", {"a": 1}, False, Policy(is_strict=True)) == (A(a=1), [])
     with pytest.raises(Misfit, match="book does not know 'x'"):
