@@ -5,7 +5,6 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import java.lang.reflect.Type;
 import java.util.HexFormat;
 import java.util.List;
-import java.util.Map;
 import java.util.Objects;
 import java.util.function.Predicate;
 import java.util.stream.Collectors;
@@ -58,9 +57,7 @@ record Fit(String handler, @Nullable Object value, @Nullable String error, @Null
     Fit first = undecodable != null ? undecodable : fits.stream().filter(Fit::isMisfit).findFirst().orElseThrow();
     List<String> tokens = undecodable != null ? List.of()
         : fits.stream().flatMap(fit -> fit.unknown.stream()).distinct().limit(MAX_LISTED_FIELDS).toList();
-    // On a new connection, a load balancer chooses again.
-    return new Participant.Response(421, Json.object("error", first.problem(), "unknown_fields", tokens).toString(),
-        Map.of("Connection", "close"));
+    return new Participant.Response(421, Json.object("error", first.problem(), "unknown_fields", tokens).toString());
   }
 
   Fit withUnknown(List<String> tokens) {

@@ -67,18 +67,14 @@ public final class Participant {
   /** A call from the coordinator. {@code path} is relative to the base URL, as in {@code /prepare}; the query and the body are raw. */
   public record Request(String method, String path, @Nullable String query, Headers headers, InputStream body, boolean fromLoopback) {}
 
-  /** Writes and flushes a response, whose headers include {@link Participant#responseHeaders}. */
+  /** Writes and flushes a response. The headers include {@link Participant#responseHeaders}. */
   @FunctionalInterface
   public interface Responder {
-    void send(Response response) throws IOException;
+    void send(Response response, Map<String, String> headers) throws IOException;
   }
 
-  /** The response to a call. Send it in UTF-8, with its own headers and {@link Participant#responseHeaders}. */
-  public record Response(int status, String body, Map<String, String> headers) {
-    public Response(int status, String body) {
-      this(status, body, Map.of());
-    }
-
+  /** The response to a call. Send it in UTF-8, with {@link Participant#responseHeaders}. */
+  public record Response(int status, String body) {
     static Response error(int status, String message) {
       return new Response(status, Json.object("error", message).toString());
     }
@@ -121,20 +117,22 @@ public final class Participant {
     return database;
   }
 
-  /** Serves a call. Do not interrupt it if the coordinator disconnects: the retry gets its vote. */
+  /** Like {@link #handle(Request, Responder)}, but without the headers that make an undo wait for its fields and report dropped ones. */
   public Response handle(Request request) throws IOException {
     try (var _ = track(request)) {
-      return routes.serve(request);
+      return routes.serve(request, new LinkedHashMap<>());
     }
   }
 
-  /** Serves a call and sends its response. Prefer this form, because a {@link Registration} that closes also waits for the sending. */
+  /** Serves a call and sends its response. Do not interrupt it if the coordinator disconnects: the retry gets its vote. */
   public void handle(Request request, Responder responder) throws IOException {
     try (var _ = track(request)) {
-      Response response = routes.serve(request);
       Map<String, String> headers = new LinkedHashMap<>(responseHeaders());
-      headers.putAll(response.headers());
-      responder.send(new Response(response.status(), response.body(), headers));
+      Response response = routes.serve(request, headers);
+      if (response.status() == 421) { // on a new connection, a load balancer chooses again
+        headers.put("Connection", "close");
+      }
+      responder.send(response, headers);
     }
   }
 
@@ -163,9 +161,9 @@ public final class Participant {
         Request request = new Request(exchange.getRequestMethod(), pathOf(exchange), exchange.getRequestURI().getRawQuery(),
             exchange.getRequestHeaders()::getFirst, exchange.getRequestBody(),
             exchange.getRemoteAddress().getAddress().isLoopbackAddress());
-        handle(request, response -> {
+        handle(request, (response, headers) -> {
           byte[] body = response.body().getBytes(UTF_8);
-          response.headers().forEach(exchange.getResponseHeaders()::set);
+          headers.forEach(exchange.getResponseHeaders()::set);
           exchange.sendResponseHeaders(response.status(), body.length);
           exchange.getResponseBody().write(body);
           exchange.getResponseBody().flush();

@@ -55,7 +55,8 @@ final class Routes {
     this.branches = branches;
   }
 
-  Participant.Response serve(Participant.Request request) throws IOException {
+  /** Adds the response's own headers to {@code headers}. */
+  Participant.Response serve(Participant.Request request, Map<String, String> headers) throws IOException {
     try {
       Matcher action = ACTION.matcher(request.path());
       boolean listing = request.path().equals("/in-doubt");
@@ -66,7 +67,7 @@ final class Routes {
         return list(request);
       }
       require(header(request, "Content-Type").toLowerCase(Locale.ROOT).startsWith("application/json"), 415, "the body must be JSON");
-      return action.matches() ? act(request, action.group(1), action.group(2), body) : branch(request, body);
+      return action.matches() ? act(request, action.group(1), action.group(2), body, headers) : branch(request, body);
     } catch (Denial denial) {
       return Participant.Response.error(denial.status, String.valueOf(denial.getMessage()));
     }
@@ -180,7 +181,8 @@ final class Routes {
         path -> path.equals("op") || handler.lockFields().contains(path));
   }
 
-  private Participant.Response act(Participant.Request request, String name, String phase, byte[] body) throws Denial {
+  private Participant.Response act(Participant.Request request, String name, String phase, byte[] body, Map<String, String> headers)
+      throws Denial {
     String idempotencyKey = header(request, "Idempotency-Key");
     boolean undoable = service.undos().containsKey(name);
     boolean newWork = phase.equals("do") && undoable && !header(request, "Assent-When").equals("after_commit");
@@ -209,7 +211,10 @@ final class Routes {
     }
     Participant.Response response = handler.external() ? external(request, handler, fit, undo ? json.get("result") : Json.NULL)
         : inDatabase(request, phase, undoable, handler, fit, body);
-    return undo || response.status() != 200 ? response : new Participant.Response(200, response.body(), fieldHeaders(mode, found));
+    if (!undo && response.status() == 200) {
+      reportFields(mode, found, headers);
+    }
+    return response;
   }
 
   /** Returns whether the coordinator has found that no instance knows a message's unknown fields. */
@@ -219,15 +224,13 @@ final class Routes {
   }
 
   /** Under REFUSE, only a duplicate succeeds with unknown fields, and the instance that ran its first attempt may have known them. */
-  private static Map<String, String> fieldHeaders(OnMisfit mode, Fit fit) {
-    Map<String, String> headers = new HashMap<>();
+  private static void reportFields(OnMisfit mode, Fit fit, Map<String, String> headers) {
     if (mode != OnMisfit.DROP && fit.closed()) {
       headers.put("Assent-Fields", "checked");
     }
     if (mode != OnMisfit.REFUSE && !fit.unknown().isEmpty()) {
       headers.put("Assent-Dropped-Fields", fit.dropped());
     }
-    return headers;
   }
 
   private Participant.Response inDatabase(Participant.Request request, String phase, boolean undoable, Handler<?> handler, Fit fit,

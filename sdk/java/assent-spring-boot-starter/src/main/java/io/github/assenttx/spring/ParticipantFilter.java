@@ -11,6 +11,7 @@ import jakarta.servlet.ServletResponse;
 import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpServletResponse;
 import java.io.IOException;
+import java.util.Map;
 import java.util.Objects;
 import java.util.regex.Pattern;
 import org.springframework.beans.factory.ObjectProvider;
@@ -36,7 +37,7 @@ final class ParticipantFilter implements Filter {
     String route = (request.getServletPath() + Objects.requireNonNullElse(request.getPathInfo(), "")).substring(path.length());
     Participant.Request call = new Participant.Request(request.getMethod(), route, request.getQueryString(), request::getHeader,
         request.getInputStream(), isLocal(request));
-    ExternalCalls.Work work = () -> participant.obtain().handle(call, result -> send(result, request, response));
+    ExternalCalls.Work work = () -> participant.obtain().handle(call, (result, headers) -> send(result, headers, request, response));
     if (participant.obtain().isExternal(route)) {
       ExternalCalls.run(request, response, work);
     } else {
@@ -44,10 +45,11 @@ final class ParticipantFilter implements Filter {
     }
   }
 
-  private static void send(Participant.Response result, HttpServletRequest request, HttpServletResponse response) throws IOException {
+  private static void send(Participant.Response result, Map<String, String> headers, HttpServletRequest request,
+      HttpServletResponse response) throws IOException {
     byte[] body = result.body().getBytes(UTF_8);
     response.setStatus(result.status());
-    result.headers().forEach((name, value) -> {
+    headers.forEach((name, value) -> {
       if (!name.equals("Connection") || request.getProtocol().startsWith("HTTP/1")) { // HTTP/2 forbids that header
         response.setHeader(name, value);
       }
