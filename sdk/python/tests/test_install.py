@@ -77,6 +77,7 @@ def follow_guide(tmp_path, commands, port, start, output):
         env = {name: value for name, value in os.environ.items() if not name.startswith("ASSENT_")}
         env |= {"PATH": f"{commands}:{env['PATH']}", "DATABASE_URL": url, "ASSENT_URL": f"http://127.0.0.1:{port}"}
         env["SHOP_URL"] = shop
+        urls = {"DATABASE_URL": url, "ASSENT_BIN": str(commands / "assent")}
         servers = subprocess.Popen(["sh", "-ec", start + "wait"], cwd=tmp_path, env=env, start_new_session=True)
 
         def registered():
@@ -102,7 +103,9 @@ def follow_guide(tmp_path, commands, port, start, output):
             run("python", "-c", "import first; first.place(60, 5)", cwd=tmp_path, env=env)
             assert query(shop, "SELECT price FROM orders ORDER BY 1") == [5, 10, 20, 75]
             eventually(lambda: query(url, "SELECT balance FROM account") == [10])
-            run("python", "pay.py", cwd=tmp_path, env=env | {"PROVIDER_URL": env["ASSENT_URL"]})  # only declares
+            run("python", "check.py", cwd=tmp_path, env=env | {"PROVIDER_URL": env["ASSENT_URL"]})  # calls no provider
+            # The bank's own database is bound to the guide's coordinator, as after an earlier run of the tests.
+            run(sys.executable, "-m", "pytest", "-p", "no:django", "test_bank.py", cwd=tmp_path, env=os.environ | urls)
         finally:
             os.killpg(servers.pid, signal.SIGKILL)
             servers.wait()
