@@ -12,7 +12,6 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/assent-tx/assent/discovery"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -28,16 +27,13 @@ func (c *Coordinator) Serve(cfg participant.Config) *participant.Participant {
 	p, err := participant.New(ctx, cfg)
 	check(c.t, err)
 	c.t.Cleanup(p.Close)
-	nodes, err := discovery.New(discovery.Config{Endpoints: []string{c.URL}, Static: true})
-	check(c.t, err)
-	c.t.Cleanup(nodes.Close)
 	listener, err := (&net.ListenConfig{}).Listen(ctx, "tcp", "127.0.0.1:0")
 	check(c.t, err)
 
 	registered, stopped := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(stopped)
-		serving := participant.ServeConfig{Nodes: nodes, OnRegistered: sync.OnceFunc(func() { close(registered) })}
+		serving := participant.ServeConfig{CoordinatorURL: c.URL, OnRegistered: sync.OnceFunc(func() { close(registered) })}
 		if err := p.Serve(ctx, listener, serving); err != nil {
 			c.t.Errorf("assenttest: %v", err)
 		}

@@ -21,7 +21,9 @@ type ServeConfig struct {
 	// Handler serves the listener, for a program with middleware or other routes. It must pass the GET and POST requests
 	// under URL to Participant.Handler, which is the default.
 	Handler http.Handler
-	// Nodes are the coordinator's nodes. By default they come from the environment, as described in package discovery.
+	// CoordinatorURL is as in Register, so by default the nodes and the credentials come from the environment.
+	CoordinatorURL string
+	// Nodes takes the place of CoordinatorURL, for a program that supplies other credentials.
 	Nodes *discovery.Nodes
 	// OnRegistered is as in RegistrarConfig.
 	OnRegistered func()
@@ -41,7 +43,7 @@ func (p *Participant) Serve(ctx context.Context, listener net.Listener, cfg Serv
 		return fmt.Errorf("participant: the coordinator cannot call %s: set ServeConfig.URL", listener.Addr())
 	}
 	if cfg.Nodes == nil {
-		nodes, err := discovery.New(discovery.Config{Logger: p.log})
+		nodes, err := discovery.New(discovery.Config{Endpoints: []string{cfg.CoordinatorURL}, Logger: p.log})
 		if err != nil {
 			return fmt.Errorf("participant: %w", err)
 		}

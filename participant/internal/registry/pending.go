@@ -10,7 +10,6 @@ import (
 	"net/url"
 
 	"github.com/assent-tx/assent/discovery"
-	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 // PendingAction is a message that has not been delivered, or an action that may still be undone.
@@ -23,7 +22,7 @@ type PendingAction struct {
 }
 
 // pendingStates are in the order in which transactions pass through them, so that one that moves on is not missed.
-var pendingStates = []wire.ListState{wire.ListActive, wire.ListPreparing, wire.ListInDoubt, wire.ListOutbox}
+var pendingStates = []string{"active", "preparing", "in_doubt", "outbox"}
 
 // PendingActions yields each pending action of a service once. It stops after an error.
 func PendingActions(ctx context.Context, nodes *discovery.Nodes, service string) iter.Seq2[PendingAction, error] {
@@ -47,7 +46,7 @@ func PendingActions(ctx context.Context, nodes *discovery.Nodes, service string)
 func unfinishedTransactions(ctx context.Context, nodes *discovery.Nodes, service string) (ids []string, err error) {
 	listed := make(map[string]bool)
 	for _, state := range pendingStates {
-		query := url.Values{"service": {service}, "state": {string(state)}, "page_size": {"1000"}}
+		query := url.Values{"service": {service}, "state": {state}, "page_size": {"1000"}}
 		for more := true; more; {
 			var page struct {
 				Transactions []struct{ ID string }
@@ -70,10 +69,10 @@ func unfinishedTransactions(ctx context.Context, nodes *discovery.Nodes, service
 
 func pendingIn(ctx context.Context, nodes *discovery.Nodes, service, id string) (actions []PendingAction, err error) {
 	var t struct {
-		State    wire.TxnState
+		State    string
 		Branches []struct {
 			ID, Service, Action, When string
-			State                     wire.BranchState
+			State                     string
 			Payloads                  []json.RawMessage
 			Result                    json.RawMessage
 			Omitted                   bool `json:"results_omitted"`
@@ -85,12 +84,12 @@ func pendingIn(ctx context.Context, nodes *discovery.Nodes, service, id string) 
 		}
 		return nil, err
 	}
-	committed := t.State == wire.TxnCommitting || t.State == wire.TxnCommitted
+	committed := t.State == "committing" || t.State == "committed"
 	for _, b := range t.Branches {
 		isMessage := b.When == "after_commit"
 		mayBeUndone := b.When == "before_commit" && !committed
 		switch {
-		case b.Service != service, !mayBeUndone && (!isMessage || b.State == wire.BranchDone), hasEnded(b.State):
+		case b.Service != service, !mayBeUndone && (!isMessage || b.State == "done"), hasEnded(b.State):
 		case len(b.Payloads) > 0:
 			actions = append(actions, PendingAction{id + "/" + b.ID, b.Action, isMessage, b.Payloads[0], b.Result})
 		case b.Omitted:
@@ -101,8 +100,8 @@ func pendingIn(ctx context.Context, nodes *discovery.Nodes, service, id string) 
 }
 
 // hasEnded reports whether an action in this state gets no further calls, whatever the decision is.
-func hasEnded(s wire.BranchState) bool {
-	return s == wire.BranchUndone || s == wire.BranchRefused || s == wire.BranchDropped || s == wire.BranchNotContacted
+func hasEnded(state string) bool {
+	return state == "undone" || state == "refused" || state == "dropped" || state == "not_contacted"
 }
 
 // isForgotten reports whether a listed transaction has ended and is gone.
