@@ -28,11 +28,10 @@ func TestSlowChargesUnderReleasedClients(t *testing.T) {
 	}
 	c.audit(t)
 	for _, o := range c.orders {
-		switch card := cards[o.Steps[0].Payload.Card]; {
-		case card.delay > late:
+		if cards[o.Steps[0].Payload.Card].delay > late {
 			t.Logf("%s is %s", o, o.state)
-		case card.declined && o.reported.Code != "card_declined", !card.declined && o.reported.Outcome != committed:
-			t.Errorf("%s, although the provider responded within the client's deadline", o)
+			continue
 		}
+		wantCardsOutcome(t, o)
 	}
 }

@@ -155,6 +155,15 @@ func (c *checkout) begin(t *testing.T, o *order) (wait func() report) {
 	return wait
 }
 
+// wantCardsOutcome checks that an order with one card was reported as the provider decided.
+func wantCardsOutcome(t *testing.T, o *order) {
+	t.Helper()
+	declined := cards[o.Steps[0].Payload.Card].declined
+	if declined && o.reported.Code != "card_declined" || !declined && o.reported.Outcome != committed {
+		t.Errorf("%s, which is not what the provider decided", o)
+	}
+}
+
 // audit waits until all work has ended, and compares each order with the databases, the provider and the coordinator.
 func (c *checkout) audit(t *testing.T) {
 	t.Helper()

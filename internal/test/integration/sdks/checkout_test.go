@@ -38,14 +38,14 @@ func TestCheckout(t *testing.T) {
 		r.deployed.Add(1)
 		if i == 1 {
 			r.sendsFields.Store(true)
-			r.exercise(t, newFields{})
+			r.expect(t, "UNKNOWN_FIELD", func() *order { return r.orderAt(r.services[i+1], 0, "good").with(bothFields) })
 		}
 	}
 	r.exercise(t, bothFields)
 	r.failOverDuringCharges(t)
 
+	term := r.term(t)
 	slow := r.beginSlowCharges(t)
-	r.exercise(t, bothFields)
 	for _, in := range old {
 		r.terminateDuringCharge(t, in)
 	}
@@ -54,9 +54,8 @@ func TestCheckout(t *testing.T) {
 
 	r.audit(t)
 	for _, o := range slow {
-		if attempts := r.provider.chargeOf(o).attempts; o.reported.Outcome != committed || attempts != 1 {
-			t.Errorf("%s reached the provider %d times; want it to commit after one attempt", o, attempts)
-		}
+		wantCardsOutcome(t, o)
+		r.wantOneAttempt(t, o, term)
 	}
 }
 
@@ -100,8 +99,31 @@ func (r *rollout) expect(t *testing.T, code string, next func() *order) {
 func (r *rollout) exercise(t *testing.T, f newFields) {
 	t.Helper()
 	for _, service := range slices.Repeat(r.services, 2) {
-		r.expect(t, "", func() *order { return r.orderAt(service, 0, "good").with(f) })
-		r.expect(t, "card_declined", func() *order { return r.orderAt(service, 0, "good", "declined").with(f) })
+		r.expect(t, "", func() *order { return r.orderAt(service, 0, "flaky").with(f) })
+		r.expect(t, "card_declined", func() *order { return r.orderAt(service, 0, "good", "declined flaky").with(f) })
+	}
+}
+
+// term returns the highest term that a node knows.
+func (r *rollout) term(t *testing.T) (term uint64) {
+	patiently.Await(t, "the health of every node", func() bool {
+		for _, n := range r.cluster.Nodes {
+			health, err := n.Health(t.Context())
+			if err != nil {
+				return false
+			}
+			term = max(term, health.Shards[0].Term)
+		}
+		return true
+	})
+	return term
+}
+
+// wantOneAttempt checks that an order's charge was not repeated, unless the leader has changed since the given term.
+func (r *rollout) wantOneAttempt(t *testing.T, o *order, term uint64) {
+	t.Helper()
+	if attempts := r.provider.chargeOf(o).attempts; attempts > 1 && r.term(t) == term {
+		t.Errorf("%s reached the provider %d times, although the first attempt could have got its response", o, attempts)
 	}
 }
 
@@ -179,21 +201,24 @@ func (r *rollout) failOverDuringCharges(t *testing.T) {
 	}
 	testkit.NoError(t, leader.Start(ctx))
 	for o, wait := range held {
-		if got := wait(); (got.Outcome == committed) == cards[o.Steps[chargeStep].Payload.Card].declined || got.Outcome == unknown {
-			t.Errorf("after the failover, %s", o)
-		}
+		wait()
+		wantCardsOutcome(t, o)
 	}
 }
 
-// beginSlowCharges begins a charge of 30 s for each client and way. Each service gets three of them. They have new
-// fields, so they run on the instances that stay.
+// beginSlowCharges begins a charge of 30 s for each client and way. Each service gets three of them, and one that is
+// declined as late. They have new fields, so they run on the instances that stay.
 func (r *rollout) beginSlowCharges(t *testing.T) (orders []*order) {
 	for _, client := range checkoutLanguages {
 		for _, way := range ways {
-			o := r.newOrder(client, way, len(orders), "very slow").with(bothFields)
-			r.begin(t, o)
-			orders = append(orders, o)
+			orders = append(orders, r.newOrder(client, way, len(orders), "very slow"))
 		}
+	}
+	for _, service := range r.services {
+		orders = append(orders, r.orderAt(service, chargeStep, "declined very late"))
+	}
+	for _, o := range orders {
+		r.begin(t, o.with(bothFields))
 	}
 	return orders
 }
@@ -204,6 +229,7 @@ func (r *rollout) terminateDuringCharge(t *testing.T, in instance) {
 	var (
 		o    *order
 		wait func() report
+		term = r.term(t)
 	)
 	patiently.Await(t, "a charge at version 1 of "+in.service, func() bool {
 		if o != nil {
@@ -218,8 +244,8 @@ func (r *rollout) terminateDuringCharge(t *testing.T, in instance) {
 	// The charge goes on for a while, during which an instance that does not wait would exit.
 	testkit.Poller{Timeout: time.Second, Interval: patiently.Interval}.Poll(func() bool { return !in.Running() })
 	r.provider.release(o)
-	if got, attempts := wait(), r.provider.chargeOf(o).attempts; got.Outcome != committed || attempts != 1 {
-		t.Errorf("%s got SIGTERM, and %s reached the provider %d times; want it to commit after one attempt", in.service, o, attempts)
-	}
+	wait()
+	wantCardsOutcome(t, o)
+	r.wantOneAttempt(t, o, term)
 	patiently.Await(t, in.service+" to exit", func() bool { return !in.Running() })
 }

@@ -25,10 +25,10 @@ func TestUndoAfterTheUpgradeOfItsSDK(t *testing.T) {
 
 	c.provider.failRefunds(true) // the undo of ship waits for the refund
 	o := c.newOrder("go", "submit", 0, "good", "declined")
-	o.Steps[1].Service = "python"
-	for i := range o.Steps[1:3] {
-		o.Steps[1+i].add(bothFields)
-	}
+	ship, charge := &o.Steps[1], &o.Steps[chargeStep]
+	ship.Service, charge.Service = "python", "python"
+	ship.add(bothFields)
+	charge.add(bothFields)
 	wait := c.begin(t, o)
 	patiently.Await(t, "the first attempt of the refund", c.provider.hasFailedRefund)
 	old.Stop(syscall.SIGTERM)
