@@ -15,6 +15,7 @@ import java.util.function.Predicate;
 /** An HTTP server for a participant alone. Requests that wait for a transaction cannot occupy the threads that its commit needs. */
 public final class Listener implements AutoCloseable {
   private static final int MAX_THREADS = 1024;
+  private static final int MAX_EXTERNAL_THREADS = 64;
 
   private final ExecutorService threads = new ThreadPoolExecutor(0, MAX_THREADS, 1, TimeUnit.MINUTES, new SynchronousQueue<>());
   private final HttpServer server;
@@ -28,7 +29,8 @@ public final class Listener implements AutoCloseable {
     System.getProperties().putIfAbsent("sun.net.httpserver.nodelay", "true");
     server = HttpServer.create();
     server.createContext(path, exchange -> {
-      if (isExternal.test(exchange)) { // the retries of calls to a hung provider would fill any pool
+      // The retries of calls to a hung provider would fill any pool. Changing threads costs CPU time, so only the excess does.
+      if (running.count() >= MAX_EXTERNAL_THREADS && isExternal.test(exchange)) {
         Thread.startVirtualThread(() -> serve(handler, exchange));
       } else {
         handler.handle(exchange);

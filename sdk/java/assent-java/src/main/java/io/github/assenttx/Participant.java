@@ -11,6 +11,7 @@ import java.net.InetSocketAddress;
 import java.net.URI;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.HashMap;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
@@ -38,6 +39,8 @@ public final class Participant {
   private final @Nullable String cluster;
   private final Routes routes;
   private final RunningCalls running = new RunningCalls();
+  /** The timeouts of external calls, by path. */
+  private final Map<String, Duration> externalPaths = new HashMap<>();
   private final @Nullable String zone;
 
   /** Work without a result. */
@@ -107,6 +110,12 @@ public final class Participant {
     this.identity = data.get("identity").string();
     this.cluster = data.get("cluster").isNull() ? null : data.get("cluster").string();
     this.routes = new Routes(service, identity, new Branches(database, service.payloads()));
+    service.timeouts().forEach((name, timeout) -> {
+      if (Objects.requireNonNull(service.actions().get(name)).external()) {
+        externalPaths.put("/actions/" + name + "/do", timeout);
+        externalPaths.put("/actions/" + name + "/undo", timeout);
+      }
+    });
   }
 
   public static Builder builder(String name, Database database) {
@@ -138,12 +147,12 @@ public final class Participant {
 
   /** Returns whether a request's path is that of an external action or undo. Such calls may be slow, so keep them off a small pool. */
   public boolean isExternal(String path) {
-    return routes.externalAction(path) != null;
+    return externalPaths.containsKey(path);
   }
 
   private RunningCalls.@Nullable Running track(Request request) {
-    String action = routes.externalAction(request.path());
-    return action == null ? null : running.begin(Objects.requireNonNull(service.timeouts().get(action)));
+    Duration timeout = externalPaths.get(request.path());
+    return timeout == null ? null : running.begin(timeout);
   }
 
   /**

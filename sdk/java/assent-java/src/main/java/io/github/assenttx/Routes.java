@@ -23,7 +23,6 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
-import org.jspecify.annotations.Nullable;
 
 /** Checks the origin and the form of the coordinator's calls, and finds their handlers. */
 final class Routes {
@@ -71,13 +70,6 @@ final class Routes {
     } catch (Denial denial) {
       return Participant.Response.error(denial.status, String.valueOf(denial.getMessage()));
     }
-  }
-
-  /** Returns the external action that a path performs or undoes, if any. */
-  @Nullable String externalAction(String path) {
-    Matcher action = ACTION.matcher(path);
-    Handler<?> handler = action.matches() && !action.group(2).equals("validate") ? service.actions().get(action.group(1)) : null;
-    return handler != null && handler.external() ? action.group(1) : null;
   }
 
   private byte[] authenticate(Participant.Request request) throws IOException, Denial {

@@ -31,6 +31,10 @@ final class RunningCalls {
     return call;
   }
 
+  int count() {
+    return calls.size();
+  }
+
   /** Waits until each call that is running now has ended or timed out. A service's last instance may keep getting new ones. */
   void await() {
     List.copyOf(calls).forEach(call -> call.deadline.acquire(call.ended));

@@ -175,6 +175,25 @@ class DeploymentTest {
   }
 
   @Test
+  void listenerLimitsTheThreadsOfItsPoolThatChargesTake() throws Exception {
+    Payments payments = new Payments();
+    AtomicInteger pooled = new AtomicInteger();
+    servers.coordinator.serve(Participant.builder("busy", database()).externalAction("charge", Payment.class, (_, _) -> {
+      pooled.addAndGet(Thread.currentThread().isVirtual() ? 0 : 1);
+      return payments.charge();
+    }).externalUndo("charge", Refund.class, (_, _) -> {}).build());
+    try {
+      for (int i = 1; payments.calls.get() == pooled.get(); i++) {
+        assertTrue(i <= 100, "the charges keep taking the pool's threads");
+        charge("busy");
+        Await.equal(i, payments.calls::get);
+      }
+    } finally {
+      payments.responds.countDown();
+    }
+  }
+
+  @Test
   void closingWaitsOnlyUntilTheActionsTimeout() throws Exception {
     Payments payments = new Payments();
     Participant participant = Participant.builder("hung", database())
