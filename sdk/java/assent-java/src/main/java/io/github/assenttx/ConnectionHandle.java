@@ -1,13 +1,9 @@
 package io.github.assenttx;
 
-import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Method;
-import java.lang.reflect.Proxy;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.sql.Savepoint;
-import java.sql.Statement;
-import java.util.Objects;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
@@ -15,7 +11,6 @@ import org.jspecify.annotations.Nullable;
 final class ConnectionHandle {
   private static final String ENDING = "the function must not commit, roll back or enable autocommit: return or throw instead";
 
-  private final Connection connection;
   private final Connection proxy;
   private final Consumer<Object> onSavepoint;
   private final Consumer<Object> onRollback;
@@ -25,10 +20,9 @@ final class ConnectionHandle {
 
   /** Reports each new savepoint of the connection, and each rollback to one. */
   ConnectionHandle(Connection connection, Consumer<Object> onSavepoint, Consumer<Object> onRollback) {
-    this.connection = connection;
     this.onSavepoint = onSavepoint;
     this.onRollback = onRollback;
-    this.proxy = wrap(Connection.class, connection);
+    this.proxy = JdbcProxy.wrap(connection, this::call);
   }
 
   Connection proxy() {
@@ -52,18 +46,9 @@ final class ConnectionHandle {
     }
   }
 
-  private <T> T wrap(Class<T> type, Object target) {
-    ClassLoader loader = ConnectionHandle.class.getClassLoader();
-    return type.cast(Proxy.newProxyInstance(loader, new Class<?>[] {type}, (self, method, arguments) -> switch (method.getName()) {
-      case "equals" -> self == arguments[0];
-      case "hashCode", "toString" -> method.invoke(target);
-      default -> invoke(target, method, arguments == null ? new Object[0] : arguments);
-    }));
-  }
-
-  private @Nullable Object invoke(Object target, Method method, Object[] arguments) throws Throwable {
+  private @Nullable Object call(JdbcProxy handle, Method method, Object[] arguments) throws Throwable {
     String name = method.getName();
-    if (name.equals("close") && (target == connection || revoked)) {
+    if (name.equals("close") && (handle.isConnection() || revoked)) {
       return null;
     }
     if (revoked) {
@@ -72,27 +57,19 @@ final class ConnectionHandle {
       }
       throw new SQLException("the function has ended, so its connection can no longer be used", "08003");
     }
-    if (name.equals("commit") || name.equals("rollback") && arguments.length == 0
-        || name.equals("setAutoCommit") && Boolean.TRUE.equals(arguments[0])) {
+    if (handle.isConnection() && JdbcProxy.endsTransaction(name, arguments)) {
       touched = true;
       checkUntouched();
-    }
-    if (name.equals("getConnection")) {
-      return proxy;
     }
     if (name.startsWith("execute")) {
       statementBegan = System.nanoTime();
     }
-    try {
-      Object result = method.invoke(target, arguments);
-      if (result instanceof Savepoint) {
-        onSavepoint.accept(result);
-      } else if (name.equals("rollback")) {
-        onRollback.accept(arguments[0]);
-      }
-      return result != null && Statement.class.isAssignableFrom(method.getReturnType()) ? wrap(method.getReturnType(), result) : result;
-    } catch (InvocationTargetException e) {
-      throw Objects.requireNonNullElse(e.getCause(), e);
+    Object result = handle.forward(method, arguments);
+    if (result instanceof Savepoint) {
+      onSavepoint.accept(result);
+    } else if (name.equals("rollback")) {
+      onRollback.accept(arguments[0]);
     }
+    return result;
   }
 }

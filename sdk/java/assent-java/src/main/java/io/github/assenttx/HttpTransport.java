@@ -61,8 +61,7 @@ final class HttpTransport implements Transport {
       connection = take(pool, waitMillis);
       if (connection == null) {
         connection = new HttpConnection(route, options);
-        connection.closeAfter(waitMillis);
-        connection.connect();
+        connection.connect(waitMillis);
       }
       maybeSent = true;
       Response response = connection.exchange(request);

@@ -50,7 +50,7 @@ final class JdbcCommit {
     }
     try {
       connection.commit();
-    } catch (SQLException | RuntimeException failure) {
+    } catch (Throwable failure) {
       local.detach(false);
       release();
       if (!marked || local.commitFailed().isAborted()) {
@@ -91,7 +91,7 @@ final class JdbcCommit {
       if (transaction != null) {
         transaction.end(LocalTransaction.End.ROLLBACK);
       }
-    } catch (SQLException | RuntimeException e) {
+    } catch (Throwable e) {
       Assent.LOG.log(Level.DEBUG, "cannot reset the connection of a local commit", e);
     }
   }

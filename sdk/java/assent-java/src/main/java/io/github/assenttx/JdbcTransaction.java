@@ -12,7 +12,7 @@ record JdbcTransaction(Connection connection, boolean autoCommit) implements Loc
       JdbcTransaction transaction = new JdbcTransaction(connection, connection.getAutoCommit());
       connection.setAutoCommit(false);
       return transaction;
-    } catch (SQLException e) {
+    } catch (Throwable e) {
       connection.close();
       throw e;
     }

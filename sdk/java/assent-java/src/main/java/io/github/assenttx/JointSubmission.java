@@ -6,6 +6,7 @@ import java.lang.System.Logger.Level;
 import java.sql.SQLException;
 import java.time.Duration;
 import java.util.List;
+import java.util.Objects;
 import java.util.Set;
 import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
@@ -60,8 +61,9 @@ final class JointSubmission {
       }
     } catch (LocalCommitLostException e) {
       return new Result(Outcome.MIXED, String.valueOf(e.getMessage()), e);
-    } catch (AssentException e) { // the databases' outcome stands, and a caller that repeated a commit would do its work twice
-      Assent.LOG.log(result.outcome() == Outcome.COMMITTED ? Level.WARNING : Level.DEBUG, e.getMessage());
+    } catch (Throwable e) { // the databases' outcome stands, and a caller that repeated a commit would do its work twice
+      Assent.LOG.log(result.outcome() == Outcome.COMMITTED ? Level.WARNING : Level.DEBUG,
+          Objects.requireNonNullElse(e.getMessage(), e.toString()));
     }
     return result;
   }

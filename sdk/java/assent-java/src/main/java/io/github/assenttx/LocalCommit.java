@@ -273,7 +273,7 @@ public final class LocalCommit {
       if (!detached && !connection.getAutoCommit()) {
         connection.rollback();
       }
-    } catch (SQLException | RuntimeException e) {
+    } catch (Throwable e) {
       Assent.LOG.log(Level.DEBUG, "the local transaction has already ended, or ends with its connection", e);
     }
   }

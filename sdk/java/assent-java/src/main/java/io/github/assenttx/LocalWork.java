@@ -243,7 +243,7 @@ final class LocalWork implements AutoCloseable {
   private void endQuietly(LocalTransaction.End how) {
     try {
       end(how);
-    } catch (SQLException | RuntimeException e) {
+    } catch (Throwable e) {
       Assent.LOG.log(Level.WARNING, "cannot end the local transaction as " + how + "; the outcome of the branch is not affected", e);
     }
   }

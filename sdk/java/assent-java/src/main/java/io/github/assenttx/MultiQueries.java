@@ -12,7 +12,7 @@ import javax.sql.DataSource;
 
 /** Sends several statements to MySQL in one round trip, if the application has turned that on in its driver. */
 final class MultiQueries {
-  /** A pool's filter or a proxy may reject what the driver allows, so each pool is probed once. */
+  /** A proxy may reject what the driver allows, so each pool is probed once. */
   private static final Map<DataSource, Boolean> PROBED = Collections.synchronizedMap(new WeakHashMap<>());
 
   private MultiQueries() {}
@@ -42,8 +42,7 @@ final class MultiQueries {
 
   /** Runs statements that return no rows, up to the first that fails. Unless it throws, the server has responded to each. */
   static void execute(Connection connection, List<String> statements) throws SQLException {
-    try (Statement request = connection.createStatement()) {
-      request.setEscapeProcessing(false);
+    try (Statement request = Sql.statement(connection)) {
       request.execute(String.join("; ", statements));
       for (int i = 1; i < statements.size(); i++) {
         if (!request.getMoreResults() && request.getUpdateCount() == -1) {

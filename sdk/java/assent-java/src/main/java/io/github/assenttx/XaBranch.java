@@ -35,7 +35,7 @@ final class XaBranch {
 
   void enter(Json ticket, String isolation, Routines routines) throws SQLException {
     boolean mayHideErrors = routines.mayHideErrors(connection);
-    try (PreparedStatement call = connection.prepareStatement("CALL assent_v1_begin_own(?, ?)")) {
+    try (PreparedStatement call = Sql.prepare(connection, "CALL assent_v1_begin_own(?, ?)")) {
       call.setString(1, ticket.toString());
       call.setString(2, isolation);
       try (ResultSet row = call.executeQuery()) {
@@ -116,7 +116,7 @@ final class XaBranch {
   void kill(DataSource source) {
     try {
       Reserve.borrowUrgently(source, other -> {
-        try (Statement query = other.createStatement(); ResultSet row = query.executeQuery(script.get("session").string())) {
+        try (Statement query = Sql.statement(other); ResultSet row = query.executeQuery(script.get("session").string())) {
           if (row.next() && row.getObject(1) != null) {
             Sql.execute(other, "KILL CONNECTION " + row.getLong(1));
           }

@@ -24,6 +24,8 @@ import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
 import java.util.concurrent.FutureTask;
+import javax.net.ssl.ExtendedSSLSession;
+import javax.net.ssl.SNIHostName;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.SSLSocket;
 import org.junit.jupiter.api.AfterEach;
@@ -33,6 +35,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /** Each test plays the server by hand on its own thread, while the request runs on another. */
@@ -54,7 +57,7 @@ class HttpTransportTest {
   @BeforeAll
   static void issueCertificates() throws Exception {
     for (String arguments : List.of("init s", "cert s --service bank=127.0.0.1", "cert s --service other=other.invalid",
-        "cert s --client shop")) {
+        "cert s --service local=localhost", "cert s --client shop")) {
       ProcessBuilder command = new ProcessBuilder(System.getenv("ASSENT_BIN"), "secure").directory(directory.toFile());
       command.command().addAll(List.of(arguments.split(" ")));
       assertEquals(0, command.start().waitFor());
@@ -69,7 +72,7 @@ class HttpTransportTest {
   @BeforeEach
   void listen() throws IOException {
     server = new ServerSocket(0, 8, InetAddress.getLoopbackAddress());
-    transport = transportOf(Assent.builder().sslContext(clientTls));
+    transport = transportOf(Assent.builder().sslContext(clientTls).connectTimeout(Duration.ofMinutes(1)));
   }
 
   @AfterEach
@@ -212,6 +215,28 @@ class HttpTransportTest {
     assertTrue(failure(body).timedOut && failure(body).maybeSent);
 
     assertTrue(failure(send(url("http"), 16 << 20, 50)).timedOut);
+  }
+
+  @Test
+  void connectTimeoutCoversTheHandshakeButNotTheRequest() throws Exception {
+    transport = transportOf(Assent.builder().sslContext(clientTls).connectTimeout(Duration.ofSeconds(1)));
+    Future<Transport.Response> connected = send("http");
+    Socket socket = accept("http");
+    readHead(socket);
+    Transport.Failure handshake = failure(send("https")); // the kernel accepts the connection, and nothing responds
+    assertTrue(handshake.timedOut && !handshake.maybeSent);
+    socket.getOutputStream().write(OK.getBytes(UTF_8));
+    assertEquals(200, connected.get().status());
+  }
+
+  @ParameterizedTest
+  @CsvSource({"localhost, local, true", "127.0.0.1, bank, false"})
+  void handshakeNamesAHostButNoAddress(String host, String service, boolean named) throws Exception {
+    Future<Transport.Response> call = send(url("https").replace("127.0.0.1", host), 0, PATIENT_MILLIS);
+    SSLSocket socket = (SSLSocket) secure(accept("http"), service);
+    respond(socket, OK);
+    assertEquals(200, call.get().status());
+    assertEquals(named ? List.of(new SNIHostName(host)) : List.of(), ((ExtendedSSLSession) socket.getSession()).getRequestedServerNames());
   }
 
   @Test

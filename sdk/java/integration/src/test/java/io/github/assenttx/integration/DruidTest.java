@@ -6,8 +6,8 @@ import static org.junit.jupiter.api.Assertions.fail;
 
 import com.alibaba.druid.filter.FilterAdapter;
 import com.alibaba.druid.pool.DruidDataSource;
-import com.alibaba.druid.wall.WallFilter;
 import io.github.assenttx.Assent;
+import io.github.assenttx.Database;
 import io.github.assenttx.Operation;
 import io.github.assenttx.TxOptions;
 import io.github.assenttx.spring.LocalCommits;
@@ -28,7 +28,7 @@ import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.support.JdbcTransactionManager;
 import org.springframework.transaction.support.TransactionTemplate;
 
-/** Tests local commits on MariaDB behind Druid's wall filter, which rejects SAVEPOINT as a statement. */
+/** Tests local commits and own branches behind Druid's wall filter, which would reject most of the SDK's statements. */
 @Timeout(300)
 class DruidTest {
   private static final Postgres SERVER = Postgres.fromVariable("ASSENT_TEST_MARIADB_DSN");
@@ -37,8 +37,10 @@ class DruidTest {
 
   private static Servers servers;
   @AutoClose
-  private final DruidDataSource pool = new DruidDataSource();
+  private final DruidDataSource pool = behindWall(DATABASE);
   private final JdbcTemplate jdbc = new JdbcTemplate(pool);
+
+  DruidTest() throws SQLException {}
 
   @BeforeAll
   static void start() throws Exception {
@@ -53,10 +55,15 @@ class DruidTest {
     SERVER.query("DROP DATABASE java_druid");
   }
 
+  static DruidDataSource behindWall(Postgres database) throws SQLException {
+    DruidDataSource walled = new DruidDataSource();
+    walled.setUrl(database.jdbcUrl());
+    walled.setFilters("wall");
+    return walled;
+  }
+
   private ConfigurableApplicationContext application() throws SQLException {
     DATABASE.query("CREATE OR REPLACE TABLE note (text varchar(20))");
-    pool.setUrl(DATABASE.jdbcUrl());
-    pool.setFilters("wall");
     return LocalCommitTest.withJdbc(pool, "maria", servers.coordinator.url());
   }
 
@@ -80,8 +87,6 @@ class DruidTest {
         operations.add(PAY);
         return Postgres.update(db, insert);
       });
-
-      ((WallFilter) pool.getProxyFilters().get(0)).getConfig().setNoneBaseStatementAllow(true);
       assent.commit("maria", pool, (db, operations) -> {
         operations.add(PAY);
         operations.beforeCommit(transaction -> Postgres.update(db, insert));
@@ -90,6 +95,26 @@ class DruidTest {
     }
     assertEquals(5, DATABASE.query("SELECT text FROM note").size());
     Await.equal(5, () -> servers.database.query("SELECT n FROM paid").size());
+  }
+
+  @Test
+  void everyFormCommitsOnPostgres() throws Exception {
+    servers.database.query("CREATE TABLE note (n int)");
+    String insert = "INSERT INTO note VALUES (1)";
+    DATABASE.query("CREATE TABLE sent (n int)");
+    Operation send = Operation.of("maria", Map.of("statements", List.of(Map.of("sql", "INSERT INTO sent VALUES (1)"))));
+    try (DruidDataSource walled = behindWall(servers.database); Database database = Database.of(walled)) {
+      Assent assent = servers.coordinator.client().own("shop-db", database).build();
+      assent.run(tx -> Postgres.update(tx.db(), insert));
+      assent.reserveFirst("shop-db", walled, TxOptions.defaults(), List.of(send), (db, reserved) -> Postgres.update(db, insert));
+      assent.commit("shop-db", walled, (db, operations) -> {
+        failure(SQLException.class, "sql injection violation", () -> Postgres.update(db, "SELECT 1; SELECT 2"));
+        operations.add(send);
+        return Postgres.update(db, insert);
+      });
+    }
+    Await.equal(3, () -> servers.database.query("SELECT n FROM note").size());
+    Await.equal(2, () -> DATABASE.query("SELECT n FROM sent").size());
   }
 
   @Test

@@ -14,6 +14,7 @@ import io.github.assenttx.Assent;
 import io.github.assenttx.AssentException;
 import io.github.assenttx.Database;
 import io.github.assenttx.Json;
+import io.github.assenttx.LocalTransaction;
 import io.github.assenttx.Lock;
 import io.github.assenttx.NoTransactionException;
 import io.github.assenttx.Operation;
@@ -32,6 +33,7 @@ import java.net.http.HttpResponse;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.attribute.PosixFilePermissions;
+import java.sql.Connection;
 import java.sql.PreparedStatement;
 import java.sql.SQLException;
 import java.sql.Statement;
@@ -42,11 +44,15 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
+import javax.sql.DataSource;
+import org.aopalliance.intercept.MethodInterceptor;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.springframework.aop.framework.ProxyFactory;
+import org.springframework.jdbc.datasource.DelegatingDataSource;
 
 /** Covers what the conformance suites cannot reach: misuse, settings, declared locks and instances. */
 class JdbcTest {
@@ -180,6 +186,72 @@ class JdbcTest {
       assertThrows(SQLException.class, tx.db()::rollback);
     }));
     assertEquals("0", notes("regretted"));
+  }
+
+  @Test
+  void resultLeadsOnlyToTheHandle() throws Exception {
+    failure(AssentException.class, "must not commit, roll back", () -> assent.run(tx -> {
+      note(tx, "escaped");
+      assertThrows(SQLException.class, tx.db().createStatement().executeQuery("SELECT 1").getStatement().getConnection()::commit);
+    }));
+    failure(SQLException.class, "must not commit, roll back", () -> assent.commit("shop-db", pool, (db, operations) -> {
+      Postgres.update(db, "INSERT INTO note VALUES ('escaped')");
+      db.getMetaData().getConnection().commit();
+      return null;
+    }));
+    assertEquals("0", notes("escaped"));
+  }
+
+  @Test
+  void undeclaredFailureAfterTheCommitDoesNotReachTheCaller() throws Exception {
+    Database framework = Database.of(pool, () -> {
+      Connection connection = pool.getConnection();
+      connection.setAutoCommit(false);
+      return new LocalTransaction() {
+        @Override
+        public Connection connection() {
+          return connection;
+        }
+
+        @Override
+        public boolean awaitsDecision() {
+          return true;
+        }
+
+        @Override
+        public void end(End how) throws SQLException {
+          connection.close();
+          throw Undeclared.raise(new IOException("a hook has failed"));
+        }
+      };
+    });
+    try (Log log = new Log()) {
+      servers.coordinator.client().own("shop-db", framework).build().run(tx -> note(tx, "hooked"));
+      assertEquals(1, log.count("cannot end the local transaction"));
+    }
+    assertEquals("1", notes("hooked"));
+  }
+
+  @Test
+  void errorFromALocalCommitReleasesItsConnection() throws Exception {
+    DataSource failing = new DelegatingDataSource(pool) {
+      @Override
+      public Connection getConnection() throws SQLException {
+        ProxyFactory proxy = new ProxyFactory(Connection.class, (MethodInterceptor) call -> {
+          if (call.getMethod().getName().equals("commit")) {
+            throw new InternalError("a bug in the pool");
+          }
+          return call.proceed();
+        });
+        proxy.setTarget(super.getConnection());
+        return (Connection) proxy.getProxy();
+      }
+    };
+    int borrowed = pool.getHikariPoolMXBean().getActiveConnections();
+    assertThrows(InternalError.class,
+        () -> assent.commit("shop-db", failing, (db, operations) -> Postgres.update(db, "INSERT INTO note VALUES ('failed')")));
+    Await.equal(true, () -> pool.getHikariPoolMXBean().getActiveConnections() <= borrowed);
+    assertEquals("0", notes("failed"));
   }
 
   @Test

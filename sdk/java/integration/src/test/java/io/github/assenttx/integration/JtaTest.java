@@ -6,9 +6,12 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertNotNull;
+import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import com.alibaba.druid.pool.DruidDataSource;
+import com.zaxxer.hikari.HikariDataSource;
 import io.github.assenttx.AbortedException;
 import io.github.assenttx.Assent;
 import io.github.assenttx.JtaManager;
@@ -24,10 +27,13 @@ import jakarta.transaction.RollbackException;
 import jakarta.transaction.Status;
 import jakarta.transaction.Synchronization;
 import jakarta.transaction.SystemException;
+import java.io.IOException;
+import java.io.StringReader;
 import java.lang.reflect.Proxy;
 import java.net.URI;
 import java.sql.Connection;
 import java.sql.PreparedStatement;
+import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.util.ArrayList;
 import java.util.List;
@@ -45,6 +51,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.postgresql.core.BaseConnection;
 
@@ -66,7 +73,11 @@ class JtaTest {
         IF NEW.note = 'chatty' THEN RAISE NOTICE 'a notice'; RAISE WARNING 'a warning'; END IF;
         RETURN NULL;
       END $$;
-      CREATE CONSTRAINT TRIGGER react AFTER INSERT ON item INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION react()""";
+      """;
+  /** The audit database lacks these, so it has no deferrable constraint. */
+  private static final String DEFERRED = """
+      CREATE CONSTRAINT TRIGGER react AFTER INSERT ON item INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION react();
+      CREATE TABLE part (item int REFERENCES item INITIALLY DEFERRED)""";
   private static final AtomicInteger IDS = new AtomicInteger();
   private static final List<String> REQUESTS = new CopyOnWriteArrayList<>();
 
@@ -77,6 +88,7 @@ class JtaTest {
 
   private final int id = IDS.incrementAndGet();
   private final List<JtaManager> managers = new ArrayList<>();
+  private final List<HikariDataSource> otherPools = new ArrayList<>();
   private JtaManager jta;
 
   private interface Work {
@@ -86,8 +98,8 @@ class JtaTest {
   @BeforeAll
   static void start() throws Exception {
     fixture = new JtaServers();
-    pools = Map.of(ORDERS, new FaultyPool(fixture.add(ORDERS, "ASSENT_TEST_UNPREPARED_DSN", SCHEMA)),
-        LEDGER, new FaultyPool(fixture.add(LEDGER, SCHEMA)), AUDIT, new FaultyPool(fixture.add(AUDIT, SCHEMA)),
+    pools = Map.of(ORDERS, new FaultyPool(fixture.add(ORDERS, "ASSENT_TEST_UNPREPARED_DSN", SCHEMA + DEFERRED)),
+        LEDGER, new FaultyPool(fixture.add(LEDGER, SCHEMA + DEFERRED)), AUDIT, new FaultyPool(fixture.add(AUDIT, SCHEMA)),
         MARIA, new FaultyPool(fixture.add(MARIA, "ASSENT_TEST_MARIADB_DSN", "CREATE TABLE item (id int PRIMARY KEY, note text)")));
     InterruptingClient http = new InterruptingClient();
     http.observer = request -> {
@@ -114,6 +126,8 @@ class JtaTest {
   void nothingIsLeft() throws Exception {
     clusterIsDown = false;
     managers.forEach(JtaManager::close);
+    pools.values().forEach(pool -> pool.setTargetDataSource(pool.pool));
+    otherPools.forEach(HikariDataSource::close);
     assertEquals(Status.STATUS_NO_TRANSACTION, jta.getStatus());
     for (FaultyPool pool : pools.values()) {
       assertTrue(pool.isSpent(), "a fault has not happened");
@@ -136,6 +150,46 @@ class JtaTest {
     Await.equal(List.of(), () -> jta.probe().values().stream().filter(result -> result.problem() != null).toList());
     pools.values().forEach(pool -> pool.statements.clear());
     REQUESTS.clear();
+  }
+
+  /** Gives a service a pool of one session until the test ends. {@code options} are appended to the driver's URL. */
+  private void useOneSession(String service, String options) {
+    HikariDataSource pool = pools.get(service).database.pool(1);
+    pool.setJdbcUrl(pool.getJdbcUrl() + options);
+    otherPools.add(pool);
+    pools.get(service).setTargetDataSource(pool);
+  }
+
+  private String query(String service, String sql) throws SQLException {
+    try (Connection connection = jta.dataSource(service).getConnection(); ResultSet row = connection.createStatement().executeQuery(sql)) {
+      assertTrue(row.next());
+      return row.getString(1);
+    }
+  }
+
+  private static FutureTask<Boolean> onAnotherThread(Work work) {
+    FutureTask<Boolean> task = new FutureTask<>(() -> {
+      work.run();
+      return true;
+    });
+    Thread.startVirtualThread(task);
+    return task;
+  }
+
+  private void beforeCompletion(Work work) {
+    jta.registerInterposedSynchronization(new Synchronization() {
+      @Override
+      public void beforeCompletion() {
+        try {
+          work.run();
+        } catch (Exception e) {
+          throw Undeclared.raise(e);
+        }
+      }
+
+      @Override
+      public void afterCompletion(int status) {}
+    });
   }
 
   private void sql(String service, String sql) throws SQLException {
@@ -194,7 +248,63 @@ class JtaTest {
     assertEquals(List.of(), REQUESTS);
     assertEquals(3, pools.get(ORDERS).statements.size(), "the insert, the deferred trigger and the decision");
     assertEquals(3, pools.get(LEDGER).statements.size(), "the insert, the prepare and its commit");
+    assertEquals(3, pools.get(AUDIT).statements.size(), "the same");
     assertEquals(1, jta.count(Outcome.COMMITTED, true));
+  }
+
+  @Test
+  void onlyDeferrableConstraintsCostAStatement() throws Exception {
+    use(AUDIT, LEDGER);
+    commit(() -> insert(AUDIT, LEDGER));
+    assertEquals(2, pools.get(AUDIT).statements.size(), "the insert and the decision");
+  }
+
+  /** A check may wait for a lock, and an agent would meanwhile roll back a prepared branch. */
+  @Test
+  void deferredChecksPrecedeEveryPrepare() throws Exception {
+    use(ORDERS, AUDIT, LEDGER);
+    for (String refusing : List.of(ORDERS, LEDGER)) {
+      rollsBack("refused by the trigger", () -> {
+        insert(AUDIT, refusing.equals(ORDERS) ? LEDGER : ORDERS);
+        sql(refusing, "INSERT INTO item VALUES (" + id + ", 'refuse')");
+      });
+      assertFalse(pools.get(AUDIT).hasRun(PREPARE));
+    }
+  }
+
+  /** A pooler in transaction mode gives away every session that is outside a transaction. */
+  @ParameterizedTest
+  @CsvSource({"'', 1", "&preferQueryMode=simple, 1", "&preferQueryMode=extendedForPrepared, 1", "&autosave=conservative, 1",
+      "&autosave=always&cleanupSavepoints=true, 0"})
+  void preparedBranchKeepsItsSession(String options, String open) throws Exception {
+    useOneSession(LEDGER, options);
+    List<String> seen = new ArrayList<>();
+    pools.get(ORDERS).after(DECIDE, connection -> seen.addAll(pools.get(LEDGER).database.query("SELECT count(*) FROM pg_stat_activity "
+        + "WHERE datname = current_database() AND state = 'idle in transaction' AND application_name LIKE '%JDBC%'")));
+    commit(() -> insert(ORDERS, LEDGER));
+    assertEquals(List.of(open), seen);
+    assertEquals(List.of(ORDERS, LEDGER), stored());
+    assertEquals(3, pools.get(LEDGER).statements.size(), "the insert, the prepare and its commit, which needs no second attempt");
+  }
+
+  @ParameterizedTest
+  @ValueSource(strings = {ORDERS, MARIA})
+  void druidsWallSeesOnlyTheApplicationsSql(String decider) throws Exception {
+    try (DruidDataSource first = DruidTest.behindWall(pools.get(decider).database);
+        DruidDataSource second = DruidTest.behindWall(pools.get(LEDGER).database)) {
+      jta = JtaManager.builder(() -> assent).database(decider, first).database(LEDGER, second).build();
+      managers.add(jta);
+      commit(() -> {
+        failure(SQLException.class, "sql injection violation", () -> sql(decider, "SELECT 1; SELECT 2"));
+        sql(decider, "INSERT INTO item VALUES (" + -id + ", '')");
+      });
+      commit(() -> {
+        insert(decider, LEDGER);
+        jta.operations().add(mail());
+      });
+    }
+    assertEquals(2, stored().size());
+    Await.equal(true, () -> fixture.actions.contains("mail " + id));
   }
 
   @Test
@@ -240,10 +350,13 @@ class JtaTest {
 
   @Test
   void writeInsideQueryCounts() throws Exception {
-    rollsBack("refused by the trigger", () -> {
+    use(AUDIT, LEDGER);
+    rollsBack("current transaction is aborted", () -> {
       sql(LEDGER, "SELECT add_item(" + id + ")");
-      sql(ORDERS, "INSERT INTO item VALUES (" + id + ", 'refuse')");
+      insert(AUDIT);
+      assertThrows(SQLException.class, () -> insert(AUDIT));
     });
+    assertTrue(pools.get(LEDGER).hasRun(PREPARE));
     assertEquals(List.of(), REQUESTS, "an open transaction proves the rollback");
   }
 
@@ -275,6 +388,130 @@ class JtaTest {
     });
   }
 
+  @Test
+  void handledErrorOfAFirstStatementLosesNothing() throws Exception {
+    commit(() -> assertThrows(SQLException.class, () -> sql(LEDGER, "SELECT 1 / 0")));
+    commit(() -> {
+      assertThrows(SQLException.class, () -> sql(ORDERS, "SELECT 1 / 0"));
+      assertThrows(SQLException.class, () -> insert(ORDERS));
+      insert(LEDGER, AUDIT);
+    });
+    assertEquals(List.of(LEDGER, AUDIT), stored());
+  }
+
+  @Test
+  void failedFirstStatementHidesNoWrite() throws Exception {
+    Work copy = () -> jta.dataSource(LEDGER).getConnection().unwrap(BaseConnection.class).getCopyAPI()
+        .copyIn("COPY item (id) FROM STDIN", new StringReader(id + "\n"));
+    rollsBack("current transaction is aborted", () -> {
+      insert(ORDERS);
+      copy.run();
+      assertThrows(SQLException.class, () -> sql(LEDGER, "SELECT 1 / 0"));
+    });
+    rollsBack("current transaction is aborted", () -> {
+      insert(ORDERS);
+      assertThrows(SQLException.class, () -> sql(LEDGER, "SAVEPOINT s; SELECT 1 / 0"));
+      sql(LEDGER, "ROLLBACK TO s");
+      insert(LEDGER);
+      assertThrows(SQLException.class, () -> insert(LEDGER));
+    });
+    useOneSession(LEDGER, "&autosave=always");
+    commit(() -> {
+      insert(ORDERS);
+      assertThrows(SQLException.class, () -> sql(LEDGER, "SELECT 1 / 0"));
+      copy.run();
+    });
+    assertEquals(List.of(ORDERS, LEDGER), stored());
+  }
+
+  @Test
+  void refusedWriteToAForeignTableIsReported() throws Exception {
+    URI remote = pools.get(ORDERS).database.uri();
+    pools.get(AUDIT).database.query("""
+        CREATE EXTENSION postgres_fdw;
+        CREATE SERVER orders FOREIGN DATA WRAPPER postgres_fdw OPTIONS (host '%s', port '%d', dbname '%s');
+        CREATE USER MAPPING FOR CURRENT_USER SERVER orders;
+        CREATE FOREIGN TABLE part (item int) SERVER orders""".formatted(remote.getHost(), remote.getPort(), remote.getPath().substring(1)));
+    try (Log log = new Log()) {
+      failure(HeuristicMixedException.class, "audit has refused a write", () -> commit(() -> {
+        insert(LEDGER);
+        sql(AUDIT, "INSERT INTO part VALUES (0) RETURNING item");
+      }));
+      assertEquals(1, log.count("OUTCOME_MIXED"));
+    }
+    assertEquals(List.of(LEDGER), stored());
+  }
+
+  @Test
+  void readerMayLoseItsSessionAtItsCommit() throws Exception {
+    useOneSession(AUDIT, "");
+    try (Log log = new Log()) {
+      commit(() -> {
+        String pid = query(AUDIT, "SELECT pg_backend_pid()");
+        pools.get(LEDGER).after("COMMIT", connection -> pools.get(AUDIT).database.query("SELECT pg_terminate_backend(" + pid + ", 60000)"));
+        insert(LEDGER);
+      });
+      assertEquals(1, log.count("no write is affected"));
+    }
+    assertEquals("1", query(AUDIT, "SELECT 1"), "the pool has replaced the session");
+  }
+
+  @Test
+  void isolationLevelAppliesToOneTransaction() throws Exception {
+    useOneSession(LEDGER, "");
+    useOneSession(MARIA, "&useLocalTransactionState=true&useLocalSessionState=true");
+    use(LEDGER, MARIA);
+    commit(() -> {
+      jta.setIsolationLevel(Connection.TRANSACTION_SERIALIZABLE);
+      assertEquals("serializable", query(LEDGER, "SHOW transaction_isolation"));
+      failure(IllegalStateException.class, "already used a database", () -> jta.setIsolationLevel(Connection.TRANSACTION_READ_COMMITTED));
+      for (String service : List.of(LEDGER, MARIA)) {
+        Connection connection = jta.dataSource(service).getConnection();
+        connection.setTransactionIsolation(connection.getTransactionIsolation());
+        failure(SQLException.class, "runs at SERIALIZABLE",
+            () -> connection.setTransactionIsolation(Connection.TRANSACTION_READ_COMMITTED));
+      }
+      insert(LEDGER, MARIA);
+    });
+    assertEquals(List.of(LEDGER, MARIA), stored());
+    commit(() -> {
+      jta.setIsolationLevel(Connection.TRANSACTION_READ_COMMITTED);
+      assertTrue(mariaDbSeesLaterCommits());
+    });
+    commit(() -> {
+      assertThrows(IllegalArgumentException.class, () -> jta.setIsolationLevel(Connection.TRANSACTION_NONE));
+      jta.setIsolationLevel(Connection.TRANSACTION_READ_COMMITTED);
+      sql(MARIA, "SELECT 1"); // which needs no transaction, so a driver may skip the COMMIT
+    });
+    commit(() -> {
+      assertFalse(mariaDbSeesLaterCommits());
+      assertEquals("read committed", query(LEDGER, "SHOW transaction_isolation"));
+    });
+  }
+
+  private boolean mariaDbSeesLaterCommits() throws SQLException {
+    String before = query(MARIA, "SELECT count(*) FROM item");
+    pools.get(MARIA).database.query("INSERT INTO item VALUES (" + IDS.incrementAndGet() + ", '')");
+    return !query(MARIA, "SELECT count(*) FROM item").equals(before);
+  }
+
+  @Test
+  void connectionsLevelIsAppliedOrRefused() throws Exception {
+    use(LEDGER, MARIA);
+    commit(() -> {
+      jta.dataSource(MARIA).getConnection().setTransactionIsolation(Connection.TRANSACTION_READ_COMMITTED);
+      assertTrue(mariaDbSeesLaterCommits());
+      jta.dataSource(MARIA).getConnection().setTransactionIsolation(Connection.TRANSACTION_READ_COMMITTED);
+      jta.dataSource(LEDGER).getConnection().setTransactionIsolation(Connection.TRANSACTION_REPEATABLE_READ);
+      assertEquals("repeatable read", query(LEDGER, "SHOW transaction_isolation"));
+      for (String service : List.of(LEDGER, MARIA)) {
+        Connection connection = jta.dataSource(service).getConnection();
+        SQLException late = assertThrows(SQLException.class, () -> connection.setTransactionIsolation(Connection.TRANSACTION_SERIALIZABLE));
+        assertEquals("25001", late.getSQLState());
+      }
+    });
+  }
+
   @ParameterizedTest
   @ValueSource(strings = {"COMMIT", " rollback work", "END", "PREPARE  TRANSACTION 'mine'", "SELECT 1; ROLLBACK",
       "/* a\n*/ -- b\nCOMMIT", "; COMMIT", "/* a */ ROLLBACK AND CHAIN", "SELECT 1; ROLLBACK; BEGIN",
@@ -301,12 +538,34 @@ class JtaTest {
   @Test
   void jdbcCannotEndTheTransaction() throws Exception {
     for (FaultyPool.Action action : List.<FaultyPool.Action>of(Connection::commit, Connection::rollback, c -> c.setAutoCommit(true),
-        c -> c.createStatement().getConnection().commit())) {
+        c -> c.createStatement().getConnection().commit(), c -> c.getMetaData().getConnection().commit(),
+        c -> c.createStatement().executeQuery("SELECT 1").getStatement().getConnection().commit(),
+        c -> c.getMetaData().getSchemas().getStatement().getConnection().commit(),
+        c -> cursor(c).getStatement().getConnection().commit())) {
       rollsBack("TRANSACTION_CONTROL", () -> {
         insert(ORDERS, LEDGER);
         failure(SQLException.class, "TRANSACTION_CONTROL", () -> action.run(jta.dataSource(LEDGER).getConnection()));
       });
     }
+  }
+
+  private static ResultSet cursor(Connection connection) throws SQLException {
+    Postgres.update(connection, "DECLARE page CURSOR FOR SELECT 1");
+    ResultSet row = connection.createStatement().executeQuery("SELECT 'page'::refcursor");
+    row.next();
+    return (ResultSet) row.getObject(1);
+  }
+
+  @Test
+  void closingThroughAResultClosesOnlyTheHandle() throws Exception {
+    commit(() -> {
+      insert(ORDERS, LEDGER);
+      PreparedStatement statement = jta.dataSource(LEDGER).getConnection().prepareStatement("SELECT 1");
+      ResultSet rows = statement.executeQuery();
+      assertSame(statement, rows.getStatement());
+      rows.getStatement().getConnection().close();
+    });
+    assertEquals(List.of(ORDERS, LEDGER), stored());
   }
 
   @Test
@@ -405,6 +664,104 @@ class JtaTest {
     }
     assertEquals(List.of("before plain", "before interposed", "interposed " + Status.STATUS_COMMITTED, "plain " + Status.STATUS_COMMITTED),
         calls);
+  }
+
+  @Test
+  void anyThrowableEndsTheTransaction() throws Exception {
+    IOException undeclared = new IOException("cannot serialize");
+    assertSame(undeclared, rollsBack("cannot serialize", () -> {
+      insert(ORDERS, LEDGER);
+      beforeCompletion(() -> {
+        throw undeclared;
+      });
+    }).getCause());
+    jta.begin();
+    jta.operations().add(mail());
+    jta.operations().beforeCommit(ready -> {
+      throw Undeclared.raise(undeclared);
+    });
+    assertSame(undeclared, assertThrows(RuntimeException.class, () -> jta.runCallbacks(() -> {})).getCause(), "so that Spring rolls back");
+    failure(RollbackException.class, "cannot serialize", jta::commit);
+  }
+
+  @Test
+  void errorFromAPoolLeavesNoBranchPrepared() throws Exception {
+    FaultyPool.Action error = connection -> {
+      throw new InternalError("a bug in the pool");
+    };
+    pools.get(AUDIT).after(PREPARE, error);
+    assertThrows(InternalError.class, () -> commit(() -> insert(ORDERS, LEDGER, AUDIT)));
+    assertEquals(List.of(), JtaServers.prepared(pools.get(LEDGER).database));
+    assertEquals(List.of(), stored());
+
+    pools.get(ORDERS).after(DECIDE, error);
+    pools.get(LEDGER).before("COMMIT PREPARED", error);
+    commit(() -> insert(ORDERS, LEDGER, AUDIT));
+    assertEquals(List.of(ORDERS, LEDGER, AUDIT), stored());
+  }
+
+  @Test
+  void nothingCommitsAfterAnotherThreadsRollback() throws Exception {
+    rollsBack("another thread", () -> {
+      insert(ORDERS);
+      onAnotherThread(jta.getTransaction()::rollback).get();
+      assertEquals(Status.STATUS_ROLLEDBACK, jta.getStatus());
+      failure(SQLException.class, "has ended", () -> insert(LEDGER));
+    });
+  }
+
+  @Test
+  void threadBeginsAgainAfterAnotherHasEndedItsTransaction() throws Exception {
+    jta.begin();
+    onAnotherThread(jta.getTransaction()::rollback).get();
+    jta.begin();
+    insert(ORDERS);
+    onAnotherThread(jta.getTransaction()::commit).get();
+    commit(() -> insert(LEDGER));
+    assertEquals(List.of(ORDERS, LEDGER), stored());
+  }
+
+  @Test
+  void anotherThreadsRollbackStopsTheRunningStatement() throws Exception {
+    jta.setTransactionTimeout(3600); // so that only the rollback can end the statement
+    jta.begin();
+    insert(LEDGER);
+    jakarta.transaction.Transaction transaction = jta.getTransaction();
+    FutureTask<Boolean> watchdog = onAnotherThread(() -> {
+      Await.equal(List.of("1"), () -> pools.get(LEDGER).database.query(
+          "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep'"));
+      transaction.rollback();
+    });
+    failure(SQLException.class, "has ended", () -> sql(LEDGER, "SELECT pg_sleep(3600)"));
+    watchdog.get();
+    jta.rollback();
+    assertEquals(List.of(), stored());
+  }
+
+  @Test
+  void suspendedTransactionsHooksWriteInsideIt() throws Exception {
+    jta.begin();
+    beforeCompletion(() -> {
+      insert(ORDERS, LEDGER);
+      throw new IllegalStateException("the flush has failed");
+    });
+    jakarta.transaction.Transaction suspended = jta.suspend();
+    commit(() -> {
+      insert(AUDIT);
+      failure(RollbackException.class, "the flush has failed", suspended::commit);
+    });
+    assertEquals(List.of(AUDIT), stored());
+  }
+
+  @Test
+  void timeoutReturnsTheConnectionsOfAnAbandonedTransaction() throws Exception {
+    onAnotherThread(() -> {
+      jta.setTransactionTimeout(2);
+      jta.begin();
+      insert(LEDGER);
+    }).get();
+    Await.equal(0, pools.get(LEDGER).pool.getHikariPoolMXBean()::getActiveConnections);
+    assertEquals(List.of(), stored());
   }
 
   @Test
@@ -573,6 +930,40 @@ class JtaTest {
     });
   }
 
+  /** A streamed result reports a deadlock only when its row is read. */
+  @Test
+  void mariaDbNoticesARollbackThatAResultReports() throws Exception {
+    use(LEDGER, MARIA);
+    pools.get(MARIA).after("SELECT 'deadlock'", Connection::rollback);
+    rollsBack("ended early", () -> {
+      ResultSet rows = jta.dataSource(MARIA).getConnection().createStatement().executeQuery("SELECT 'deadlock'");
+      assertThrows(SQLException.class, () -> rows.getString("missing"));
+      insert(MARIA);
+    });
+  }
+
+  /** A driver that replays transactions repeats the CALL after a lost response, and reports the repetition's error. */
+  @Test
+  void errorOfARepeatedDecisionIsNoRefusal() throws Exception {
+    use(LEDGER, MARIA);
+    pools.get(MARIA).after(DECIDE, connection -> {
+      throw new SQLException("the transaction ended early", "AS011");
+    });
+    commit(() -> insert(LEDGER, MARIA));
+    assertEquals(List.of(LEDGER, MARIA), stored());
+  }
+
+  @Test
+  void mariaDbDecidesFromAnotherSchema() throws Exception {
+    useOneSession(MARIA, "");
+    use(LEDGER, MARIA);
+    commit(() -> {
+      insert(LEDGER, MARIA);
+      jta.dataSource(MARIA).getConnection().setCatalog("mysql");
+    });
+    assertEquals(List.of(LEDGER, MARIA), stored());
+  }
+
   @Test
   void mariaDbCannotCommitImplicitly() throws Exception {
     use(LEDGER, MARIA);
@@ -632,15 +1023,30 @@ class JtaTest {
     FaultyPool ledger = pools.get(LEDGER);
     try (var copied = copy.pool(2); Log log = new Log()) {
       ledger.setTargetDataSource(copied);
+      rollsBack("this connection leads to the database", () -> insert(ORDERS, LEDGER)); // the latest probe has seen the original
       assertFalse(jta.probe().get(LEDGER).allowsCommits());
       assertEquals(1, log.count("PROBE_FAILED"));
       rollsBack("PROBE_FAILED", () -> insert(ORDERS, LEDGER));
       commit(() -> insert(ORDERS, AUDIT));
       ledger.setTargetDataSource(ledger.pool);
       Await.equal(new ProbeResult(true, null), () -> jta.probeResults().get(LEDGER));
-    } finally {
-      ledger.setTargetDataSource(ledger.pool);
     }
+  }
+
+  @Test
+  void probeOutlivesSilenceAndErrors() throws Exception {
+    useOneSession(LEDGER, "");
+    List<Integer> timeouts = new CopyOnWriteArrayList<>();
+    pools.get(LEDGER).before("probe_joint", connection -> {
+      timeouts.add(connection.getNetworkTimeout());
+      throw new InternalError("a bug in the pool");
+    });
+    assertEquals(new ProbeResult(true, "a bug in the pool"), jta.probe().get(LEDGER));
+    Await.equal(new ProbeResult(true, null), () -> jta.probeResults().get(LEDGER));
+    try (Connection connection = pools.get(LEDGER).getConnection()) {
+      timeouts.add(connection.getNetworkTimeout());
+    }
+    assertEquals(List.of(30_000, 0), timeouts);
   }
 
   /** After a rebind, the databases reject the probe before it has sent a request that could reveal the new cluster. */
