@@ -50,34 +50,54 @@ type jointWatch struct {
 	run  string
 	seen time.Time // when run was last reported
 
-	changed time.Time // when the latest change of server was found
+	// The agent knows that its service has joint commits only from a mark or a probe. After a restore, both may be missing until
+	// the application starts. A change of server waits here until then.
+	unreported serverChange
+
+	changed time.Time // when the latest change of server was reported
 	from    time.Time // the start of the time to check; zero if it is not known
 	warning string    // about that change
 }
 
-// watchJoint notes the one server that a service's instances use. If that has changed, the newest mark from before the change
-// shows how far its data reaches: every database gets a probe's mark each minute.
+// serverChange covers one or more changes of a service's server. The zero value means none.
+type serverChange struct {
+	lastSeen time.Time // when the first of the earlier runs was last reported; zero if it is not known
+	found    time.Time // when the latest change was found
+}
+
+// watchJoint notes the one server that a service's instances use, and reports a change once the service has joint commits.
 func (v *Verifier) watchJoint(ctx context.Context, service *txn.Service, on *server, w *jointWatch) {
 	if on.Run == "" {
 		return
 	}
-	previous, seen := w.run, w.seen
+	previous, now := w.run, time.Now()
 	if verified := service.Verification.Run; previous == "" && !StopsCleanup(verified) { // this leader is new
 		previous = verified
 	}
-	w.used, w.run, w.seen = w.used || on.UsesJointCommits, on.Run, time.Now()
-	if !w.used || previous == "" || previous == on.Run {
-		return
+	if previous != "" && previous != on.Run {
+		if w.unreported.found.IsZero() {
+			w.unreported.lastSeen = w.seen
+		}
+		w.unreported.found = now
 	}
-	from := v.newestJointMark(ctx, service, on, seen)
+	w.used, w.run, w.seen = w.used || on.UsesJointCommits, on.Run, now
+	if w.used && !w.unreported.found.IsZero() {
+		v.reportJoint(ctx, service, on, w)
+	}
+}
+
+// reportJoint warns of w.unreported. The newest mark from before the change shows how far the server's data reaches: every
+// database gets a probe's mark each minute.
+func (v *Verifier) reportJoint(ctx context.Context, service *txn.Service, on *server, w *jointWatch) {
+	from := v.newestJointMark(ctx, service, on, w.unreported.lastSeen)
 	if !w.isRecent() || from.Before(w.from) { // otherwise one warning covers both changes
 		w.from = from
 	}
-	span := "before " + w.seen.Add(time.Second).UTC().Format(time.RFC3339)
+	span := "before " + w.unreported.found.Add(time.Second).UTC().Format(time.RFC3339)
 	if !w.from.IsZero() {
 		span = "after " + w.from.UTC().Format(time.RFC3339) + " and " + span
 	}
-	w.changed, w.warning = w.seen, jointWarningStart+span+"."
+	w.changed, w.warning, w.unreported = w.seen, jointWarningStart+span+".", serverChange{}
 	v.log.Warn("a database that takes part in joint commits has restarted or changed its server: "+
 		"if it may have lost commits, check those "+span, "service", service.Name)
 }

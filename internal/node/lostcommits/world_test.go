@@ -29,6 +29,7 @@ type database struct {
 	rows       map[string]rm.Outcome
 	watermarks []evidence.Watermark
 	marks      []evidence.Mark // nil if the agent cannot list them
+	usesJoint  bool
 }
 
 // world is a coordinator with the service "db", on a real registry and a fake clock.
@@ -244,6 +245,7 @@ func (w *world) Call(ctx context.Context, c *rm.Call) (rm.Result, error) {
 		return rm.Result{Kind: rm.Known, Outcome: db.rows[c.Txn.String()]}, nil
 	}
 	report := &evidence.Report{Run: db.run, Watermarks: db.watermarks, Marks: db.marksAfter(c.Verify.MarksAfter)}
+	report.UsesJointCommits = db.usesJoint
 	for _, b := range c.Verify.Branches {
 		report.Outcomes = append(report.Outcomes, db.rows[b.Transaction].String())
 	}
