@@ -3,7 +3,6 @@ package agent
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -29,6 +28,8 @@ const (
 	checksPerDecider = 4 // at a time
 	// jointFinishers limits the connections that end branches. Each may wait for a standby until databaseTimeout.
 	jointFinishers = 2
+	// bindingTimeout is short, because the rounds wait for that read.
+	bindingTimeout = 2 * time.Second
 )
 
 // jointBranches is the state of the recovery. The zero value is ready to use.
@@ -114,6 +115,7 @@ type jointRecovery struct {
 	*Agent
 	db        JointDatabase
 	finishers chan struct{} // a semaphore
+	cluster   string        // the one to which the database was bound at the latest successful read; the rounds do not use it
 }
 
 func (a *Agent) recoverJointForever(ctx context.Context, db JointDatabase) {
@@ -141,27 +143,48 @@ func (r *jointRecovery) startRounds(ctx context.Context, rounds *sync.WaitGroup)
 	if err != nil {
 		return err
 	}
-	var cluster string
-	if len(branches) > 0 {
-		if cluster, err = r.db.Cluster(queryCtx); err != nil {
-			return fmt.Errorf("read the cluster's name: %w", err)
-		}
+	// The read can wait for a table lock, such as that of VACUUM FULL, which in turn waits for a branch that only this recovery
+	// will end. So the binding is read before any branch needs it, and an earlier result replaces a read that fails.
+	var unread error
+	if len(branches) > 0 || r.cluster == "" {
+		unread = r.readCluster(ctx)
 	}
 	for decider, names := range r.jointBranches.update(branches) {
+		foreign := r.checkCluster(decider.Cluster, unread)
 		rounds.Go(func() {
 			defer r.jointBranches.endRound(decider)
-			r.runRound(ctx, cluster, names)
+			r.runRound(ctx, names, foreign)
 		})
 	}
 	return nil
 }
 
-// runRound tries to end branches that have the same decider. cluster is the one to which the database is bound.
-func (r *jointRecovery) runRound(ctx context.Context, cluster string, names []joint.Name) {
-	var shared atomic.Pointer[obstacle] // once it is set, the round sends no more checks
-	if other := names[0].Decider.Cluster; other != cluster {
-		shared.Store(&obstacle{joint.OtherCluster, "the branch belongs to the cluster " + other + ", which this database does not serve"})
+func (r *jointRecovery) readCluster(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, bindingTimeout)
+	defer cancel()
+	cluster, err := r.db.Cluster(ctx)
+	if err == nil {
+		r.cluster = cluster
 	}
+	return err
+}
+
+// checkCluster returns an obstacle unless the database is known to serve a branch's cluster. unread is the error of the latest
+// attempt to read the binding.
+func (r *jointRecovery) checkCluster(cluster string, unread error) *obstacle {
+	switch {
+	case cluster == r.cluster:
+		return nil
+	case unread != nil:
+		return &obstacle{joint.Unfinished, "cannot read assent_cluster, perhaps because a statement waits to lock it: " + unread.Error()}
+	}
+	return &obstacle{joint.OtherCluster, "the branch belongs to the cluster " + cluster + ", which this database does not serve"}
+}
+
+// runRound tries to end branches that have the same decider. If known is not nil, it only records that obstacle for each.
+func (r *jointRecovery) runRound(ctx context.Context, names []joint.Name, known *obstacle) {
+	var shared atomic.Pointer[obstacle] // once it is set, the round sends no more checks
+	shared.Store(known)
 	var attempts errgroup.Group
 	attempts.SetLimit(checksPerDecider)
 	for _, name := range names {

@@ -23,9 +23,11 @@ type preparedJoint struct {
 	Binder
 	mu       sync.Mutex
 	branches map[joint.Name]error // with the error that FinishJoint returns
+
+	clusterErr error
 }
 
-func (*preparedJoint) Cluster(context.Context) (string, error) { return cluster, nil }
+func (p *preparedJoint) Cluster(context.Context) (string, error) { return cluster, p.clusterErr }
 
 func (p *preparedJoint) JointBranches(context.Context) (list []joint.Branch, _ error) {
 	p.mu.Lock()
@@ -103,5 +105,37 @@ func TestSilentDeciderGetsFewChecksAndDelaysNoOther(t *testing.T) {
 	}
 	if want := (map[joint.Cause]int{joint.Silent: each, joint.Unfinished: 1}); !maps.Equal(causes, want) {
 		t.Errorf("causes = %v, want %v", causes, want)
+	}
+}
+
+func TestRecoveryOutlastsAnUnreadableBinding(t *testing.T) {
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprintf(w, `{"cluster":%q,"ruling":"commit","cause":"marked"}`, cluster)
+	}))
+	t.Cleanup(node.Close)
+	locked := errors.New("the table is locked")
+	for _, known := range []bool{true, false} {
+		db := &preparedJoint{branches: map[joint.Name]error{}}
+		a := &Agent{log: slog.New(slog.DiscardHandler)}
+		a.coord = testkit.Value(newCoordinator(&Settings{Coordinator: node.URL}, a.log))(t)
+		t.Cleanup(a.coord.close)
+		r := &jointRecovery{Agent: a, db: db, finishers: make(chan struct{}, jointFinishers)}
+		var rounds sync.WaitGroup
+		if known { // from a listing without branches
+			testkit.NoError(t, r.startRounds(t.Context(), &rounds))
+		}
+		db.clusterErr = locked
+		db.branches[joint.Name{Decider: joint.Database{Cluster: cluster, Service: "a", Identity: "1"}, ID: "1"}] = nil
+		for range 2 {
+			testkit.NoError(t, r.startRounds(t.Context(), &rounds))
+			rounds.Wait()
+		}
+		stuck := a.StuckJoint()
+		if known && len(db.branches) > 0 {
+			t.Errorf("the branch has not ended, although an earlier listing has read the binding: %+v", stuck)
+		}
+		if !known && (len(db.branches) != 1 || len(stuck) != 1 || !strings.Contains(stuck[0].Detail, locked.Error())) {
+			t.Errorf("without a binding, the branch must stay and be reported: %+v", stuck)
+		}
 	}
 }

@@ -36,7 +36,7 @@ const (
 // The causes that only the branch's agent can find.
 const (
 	OtherCluster Cause = "other_cluster" // the name has another cluster than the database
-	Unfinished   Cause = "unfinished"    // the check has decided, but COMMIT PREPARED or ROLLBACK PREPARED fails
+	Unfinished   Cause = "unfinished"    // the branch's database fails a statement, such as COMMIT PREPARED
 )
 
 // Explain describes the cause of a check at the service decider. failure says why the check was Silent.

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/assent-tx/assent/internal/protocol/joint"
 	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
@@ -54,6 +56,22 @@ func (s *system) stuckBranches(t *testing.T, a, b, silent *database) {
 	silent.frozen.Store(false)
 	s.recoverUntil(t, "nothing is reported", func() bool { return b.prepared(t) == 0 && len(b.agent.StuckJoint()) == 0 })
 	waiting.want(t, true)
+}
+
+// A branch's guard leaves a lock on assent_cluster. A statement such as VACUUM FULL waits for it, and blocks the table's readers.
+func (s *system) waitingTableLock(t *testing.T, decider, b *database) {
+	e := abandoned(t, true, decider, b)
+	var vacuum errgroup.Group
+	vacuum.Go(func() error {
+		_, err := b.DB.ExecContext(t.Context(), "VACUUM FULL assent_cluster")
+		return err
+	})
+	testkit.Await(t, "VACUUM waits", func() bool {
+		return b.count(t, "pg_locks WHERE relation = 'assent_cluster'::regclass AND NOT granted") > 0
+	})
+	s.recoverAll(t, b)
+	testkit.NoError(t, vacuum.Wait())
+	e.want(t, true)
 }
 
 func (s *system) manyBranches(t *testing.T, decider, b *database) {

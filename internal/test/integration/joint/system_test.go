@@ -64,6 +64,7 @@ func TestJointCommitsOnPostgreSQLAndMySQL(t *testing.T) {
 	}
 	t.Run("an open mark keeps its branch", func(t *testing.T) { s.openMark(t, a, b) })
 	t.Run("branches that cannot end are reported, and delay no other", func(t *testing.T) { s.stuckBranches(t, a, b, c) })
+	t.Run("a waiting table lock stops no recovery", func(t *testing.T) { s.waitingTableLock(t, a, b) })
 	t.Run("many branches end", func(t *testing.T) { s.manyBranches(t, a, b) })
 	t.Run("a branch's guard", func(t *testing.T) { s.branchGuard(t, a, b) })
 	t.Run("the guard of the marks' table", func(t *testing.T) { s.marksGuard(t, a) })
