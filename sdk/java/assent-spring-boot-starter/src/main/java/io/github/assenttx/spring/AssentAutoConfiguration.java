@@ -154,7 +154,7 @@ public class AssentAutoConfiguration {
 
   @Bean
   static BeanPostProcessor assentSeparateWrites(Propagations propagations) {
-    return WriteCheck.onEachManager(check -> new SeparateWrites(check, propagations));
+    return SeparateWritesListener.onEachManager(propagations);
   }
 
   @Bean

@@ -53,7 +53,7 @@ class AssentJtaAutoConfiguration {
     Supplier<Assent> assent = SingletonSupplier.of(() -> provider.getIfAvailable(() -> {
       throw new IllegalStateException("a transaction that writes to several databases needs Assent, but assent.enabled is false");
     }));
-    JtaManager.Builder builder = JtaManager.builder(assent).observers(() -> JtaWrites.begin(assent));
+    JtaManager.Builder builder = JtaManager.builder(assent).observers(AssentJtaTransactionManager::beginCheck);
     Binder.get(environment).bind("assent.deadline", Duration.class).ifBound(builder::submissionDeadline);
     databases.addTo(builder);
     return builder.build();

@@ -6,6 +6,7 @@ import io.github.assenttx.ReplayedException;
 import jakarta.transaction.NotSupportedException;
 import jakarta.transaction.SystemException;
 import java.sql.SQLException;
+import org.jspecify.annotations.Nullable;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.UnexpectedRollbackException;
 import org.springframework.transaction.jta.JtaTransactionManager;
@@ -15,9 +16,12 @@ import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.transaction.support.TransactionSynchronizationUtils;
 
-/** Spring's manager for JTA, with what {@link LocalCommits} and {@link JtaWrites} need from it. */
+/** Spring's manager for JTA, with what {@link LocalCommits} and {@link SeparateWrites} need from it. */
 @SuppressWarnings("serial") // like its superclass, it could be deserialized only with JNDI
 class AssentJtaTransactionManager extends JtaTransactionManager {
+  /** Whether the transaction that is beginning has the propagation REQUIRES_NEW. */
+  private static final ThreadLocal<Boolean> REQUIRES_NEW = ThreadLocal.withInitial(() -> false);
+
   private final JtaManager jta;
 
   AssentJtaTransactionManager(JtaManager jta) {
@@ -25,14 +29,19 @@ class AssentJtaTransactionManager extends JtaTransactionManager {
     this.jta = jta;
   }
 
+  /** Returns the check of the JTA transaction that begins now, with or without Spring, or null if that transaction may write. */
+  static @Nullable SeparateWrites beginCheck() {
+    return REQUIRES_NEW.get() ? null : SeparateWrites.begin(SeparateWrites.Kind.JTA, "a JTA transaction");
+  }
+
   @Override
   protected void doJtaBegin(JtaTransactionObject transaction, TransactionDefinition definition)
       throws NotSupportedException, SystemException {
-    JtaWrites.REQUIRES_NEW.set(definition.getPropagationBehavior() == TransactionDefinition.PROPAGATION_REQUIRES_NEW);
+    REQUIRES_NEW.set(definition.getPropagationBehavior() == TransactionDefinition.PROPAGATION_REQUIRES_NEW);
     try {
       super.doJtaBegin(transaction, definition);
     } finally {
-      JtaWrites.REQUIRES_NEW.remove();
+      REQUIRES_NEW.remove();
     }
   }
 

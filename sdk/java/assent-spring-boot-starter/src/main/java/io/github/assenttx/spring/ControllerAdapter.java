@@ -1,5 +1,6 @@
 package io.github.assenttx.spring;
 
+import io.github.assenttx.Assent;
 import jakarta.servlet.ServletException;
 import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpServletResponse;
@@ -8,6 +9,7 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.Callable;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 import org.springframework.beans.factory.BeanFactoryUtils;
 import org.springframework.context.ApplicationContext;
@@ -29,6 +31,11 @@ import org.springframework.web.servlet.support.RequestContextUtils;
 final class ControllerAdapter implements HandlerAdapter, Ordered {
   /** A DispatcherServlet with its own context also has its own adapters. */
   private final Map<ApplicationContext, List<HandlerAdapter>> others = new ConcurrentHashMap<>();
+  private final Supplier<Assent> assent;
+
+  ControllerAdapter(Supplier<Assent> assent) {
+    this.assent = assent;
+  }
 
   @Override
   public int getOrder() {
@@ -43,8 +50,8 @@ final class ControllerAdapter implements HandlerAdapter, Ordered {
   @Override
   public @Nullable ModelAndView handle(HttpServletRequest request, HttpServletResponse response, Object handler) throws Exception {
     String name = request.getMethod() + " " + request.getRequestURI();
-    WebAsyncUtils.getAsyncManager(request).registerCallableInterceptor(AroundCallable.class, new AroundCallable(name));
-    ControllerCall.start(name);
+    WebAsyncUtils.getAsyncManager(request).registerCallableInterceptor(AroundCallable.class, new AroundCallable(name, assent));
+    ControllerCall.start(name, assent);
     try {
       return usual(request, handler).handle(request, response, handler);
     } finally {
@@ -53,10 +60,10 @@ final class ControllerAdapter implements HandlerAdapter, Ordered {
   }
 
   /** A Callable that a controller returns is the rest of that controller, on another thread. */
-  private record AroundCallable(String name) implements CallableProcessingInterceptor {
+  private record AroundCallable(String name, Supplier<Assent> assent) implements CallableProcessingInterceptor {
     @Override
     public <T> void preProcess(NativeWebRequest request, Callable<T> task) {
-      ControllerCall.start(name);
+      ControllerCall.start(name, assent);
     }
 
     @Override

@@ -1,50 +1,45 @@
 package io.github.assenttx.spring;
 
+import io.github.assenttx.Assent;
+import io.github.assenttx.Tx;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
+import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionExecution;
 
-/** The state of {@link UnjoinedWrites} for a thread that runs a controller whose request names a transaction. */
-final class ControllerCall {
+/**
+ * The work of a thread that runs a controller whose request names a transaction. Only its outermost transactions that are not branches
+ * are checked. An inner one is separate on purpose.
+ */
+final class ControllerCall extends EnclosingWork {
   private static final ThreadLocal<ControllerCall> CURRENT = new ThreadLocal<>();
 
   /** The request's method and path. */
-  final String request;
+  private final String request;
+  private final Supplier<Assent> assent;
   private boolean beginningBranch;
-  private @Nullable Outermost outermost;
+  private @Nullable TransactionExecution outermost;
 
-  /** A local transaction that has begun outside any other. */
-  static final class Outermost {
-    final TransactionExecution transaction;
-    /** Null if the transaction is not checked. */
-    @Nullable WriteDetector detector;
-    /** Null unless {@link Propagations} has seen the transaction's method. */
-    @Nullable Integer propagation;
-
-    private Outermost(TransactionExecution transaction) {
-      this.transaction = transaction;
-    }
-  }
-
-  private ControllerCall(String request) {
+  private ControllerCall(String request, Supplier<Assent> assent) {
     this.request = request;
+    this.assent = assent;
   }
 
-  static void start(String request) {
-    CURRENT.set(new ControllerCall(request));
+  static void start(String request, Supplier<Assent> assent) {
+    CURRENT.set(new ControllerCall(request, assent));
   }
 
   static void end() {
     CURRENT.remove();
   }
 
-  static @Nullable ControllerCall current() {
+  static @Nullable ControllerCall ofThread() {
     return CURRENT.get();
   }
 
   /** Begins the local transaction of a branch, whose outcome Assent decides. */
   static <T> T beginBranch(Supplier<T> begin) {
-    ControllerCall call = current();
+    ControllerCall call = ofThread();
     if (call == null) {
       return begin.get();
     }
@@ -56,23 +51,40 @@ final class ControllerCall {
     }
   }
 
-  /**
-   * Notes a new transaction, and returns null if it is a branch or has begun inside another. Spring completes a transaction only after its
-   * after-commit listeners, so their transactions are inside it too.
-   */
-  @Nullable Outermost add(TransactionExecution transaction) {
-    if (isInTransaction()) {
-      return null;
+  /** Notes any new transaction of the thread, even inside an Assent transaction's function, because a branch's hooks run after that. */
+  static void noteBegin(TransactionExecution transaction) {
+    if (ofThread() instanceof ControllerCall call && !call.isInTransaction()) {
+      call.outermost = transaction;
     }
-    outermost = new Outermost(transaction);
-    return beginningBranch ? null : outermost;
   }
 
-  boolean isInTransaction() {
-    return outermost != null && !outermost.transaction.isCompleted();
+  /** Spring completes a transaction only after its after-commit listeners, so their transactions are inside it too. */
+  private boolean isInTransaction() {
+    return outermost != null && !outermost.isCompleted();
   }
 
-  @Nullable Outermost find(@Nullable TransactionExecution transaction) {
-    return outermost != null && outermost.transaction == transaction ? outermost : null;
+  @Override
+  boolean isLeftOnPurpose() {
+    return beginningBranch || isInTransaction() || super.isLeftOnPurpose();
+  }
+
+  /** NOT_SUPPORTED suspends nothing here, because the controller has not joined the caller's transaction. */
+  @Override
+  boolean isSeparate(int propagation) {
+    return propagation == TransactionDefinition.PROPAGATION_REQUIRES_NEW;
+  }
+
+  /** Also aborts the caller's transaction. */
+  @Override
+  IllegalStateException refuse(SeparateWrites.Kind kind, String transaction) {
+    CurrentRequest.markHandled(); // or else UnjoinedFilter would report the request again
+    assent.get().refuseJoin(CurrentRequest::header);
+    String remedy = switch (kind) {
+      case LOCAL -> "use @AssentJoin";
+      case JTA -> "do not send the header";
+    };
+    return new IllegalStateException("NOT_JOINED: " + request + " has the header " + Tx.HEADER + ", but " + transaction
+        + " writes outside that transaction: " + remedy
+        + ", or @Transactional(propagation = REQUIRES_NEW) if the write must survive an abort");
   }
 }

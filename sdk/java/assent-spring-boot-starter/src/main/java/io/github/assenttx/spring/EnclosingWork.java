@@ -8,27 +8,26 @@ import java.util.WeakHashMap;
 import java.util.function.BooleanSupplier;
 import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
+import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionExecution;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /**
- * The state of {@link SeparateWrites} for the function of one Assent transaction, or for one operation of a participant. Only that work's
- * thread sees it. An action has none, because an action commits at once.
+ * The state of {@link SeparateWrites} for the function of one Assent transaction, for one operation of a participant, or for one
+ * {@link ControllerCall}. Only that work's thread sees it. An action has none, because an action commits at once.
  */
-final class EnclosingWork {
+sealed class EnclosingWork permits ControllerCall {
   private static final Map<Tx, EnclosingWork> OF_FUNCTION = Collections.synchronizedMap(new WeakHashMap<>());
   private static final ScopedValue<EnclosingWork> OF_OPERATION = ScopedValue.newInstance();
 
   // The keys are weak, because Spring does not report the end of a transaction on every path.
-  private final Map<TransactionExecution, WriteDetector> watched = new WeakHashMap<>();
+  private final Map<TransactionExecution, SeparateWrites> watched = new WeakHashMap<>();
   private final Set<TransactionExecution> separate = Collections.newSetFromMap(new WeakHashMap<>());
   private BooleanSupplier branchIsUnbound = () -> false;
 
-  private EnclosingWork() {}
-
   static @Nullable EnclosingWork current() {
     return Tx.find().map(tx -> OF_FUNCTION.computeIfAbsent(tx, _ -> new EnclosingWork()))
-        .orElseGet(() -> OF_OPERATION.isBound() ? OF_OPERATION.get() : null);
+        .orElseGet(() -> OF_OPERATION.isBound() ? OF_OPERATION.get() : ControllerCall.ofThread());
   }
 
   static <T extends @Nullable Object> T ofOperation(ScopedValue.CallableOp<T, Exception> handler) throws Exception {
@@ -49,17 +48,34 @@ final class EnclosingWork {
     branchIsUnbound = () -> TransactionSynchronizationManager.getResource(source) != holder;
   }
 
-  void watch(TransactionExecution transaction, WriteDetector detector) {
-    watched.put(transaction, detector);
+  void watch(TransactionExecution transaction, SeparateWrites check) {
+    watched.put(transaction, check);
   }
 
-  /** Exempts a REQUIRES_NEW or NOT_SUPPORTED scope, and all transactions that begin before it has completed. */
-  void separate(TransactionExecution transaction) {
-    watched.remove(transaction);
-    separate.add(transaction);
-  }
-
-  @Nullable WriteDetector detectorOf(TransactionExecution transaction) {
+  @Nullable SeparateWrites checkOf(TransactionExecution transaction) {
     return watched.get(transaction);
+  }
+
+  /** Exempts a scope that is separate on purpose, and all transactions that begin before it has completed. */
+  void notePropagation(TransactionExecution transaction, int propagation) {
+    if (isSeparate(propagation)) {
+      watched.remove(transaction);
+      separate.add(transaction);
+    }
+  }
+
+  boolean isSeparate(int propagation) {
+    return propagation == TransactionDefinition.PROPAGATION_REQUIRES_NEW || propagation == TransactionDefinition.PROPAGATION_NOT_SUPPORTED;
+  }
+
+  /** Returns the exception that rolls back a transaction that has written. */
+  IllegalStateException refuse(SeparateWrites.Kind kind, String transaction) {
+    String remedy = switch (kind) {
+      case LOCAL -> "for the primary database, remove own = false; for several databases, name them in assent.databases, and use the JTA "
+          + "manager's plain @Transactional (docs/guides/from-jta.md)";
+      case JTA -> "use a plain @Transactional instead of @AssentTransactional, and add the operations with LocalCommits";
+    };
+    return new IllegalStateException("SEPARATE_WRITE: " + transaction + " writes inside an Assent transaction, but would commit by itself: "
+        + remedy + ". If the write must survive an abort, use REQUIRES_NEW on a @Transactional method or a TransactionTemplate bean");
   }
 }

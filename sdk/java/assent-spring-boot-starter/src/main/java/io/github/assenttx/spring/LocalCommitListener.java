@@ -82,9 +82,7 @@ final class LocalCommitListener implements TransactionExecutionListener {
     }
     committing.put(transaction, pending);
     try {
-      flushAndMark((TransactionStatus) transaction, pending);
-    } catch (SQLException e) {
-      throw LocalCommits.translate(e);
+      CommitSteps.run(() -> flushAndMark((TransactionStatus) transaction, pending));
     } catch (TransactionException e) { // the manager would take it for a failed COMMIT, and not roll back
       pending.throwAfterRollback(e);
       throw new IllegalStateException(e.getMessage(), e);

@@ -13,7 +13,6 @@ import org.springframework.aop.framework.AopProxyUtils;
 import org.springframework.aop.support.DefaultPointcutAdvisor;
 import org.springframework.beans.factory.BeanFactory;
 import org.springframework.beans.factory.config.SmartInstantiationAwareBeanPostProcessor;
-import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionExecution;
 import org.springframework.transaction.interceptor.TransactionAspectSupport;
 import org.springframework.transaction.interceptor.TransactionInterceptor;
@@ -33,16 +32,11 @@ final class Propagations implements SmartInstantiationAwareBeanPostProcessor {
     this.beans = beans;
   }
 
-  /** Returns null if the application has called the transaction manager in another way. */
-  @Nullable Integer of(ControllerCall.Outermost local) {
-    Integer template = ofTemplate(local.transaction);
-    return template == null ? local.propagation : template;
-  }
-
-  /** Returns null unless a singleton TransactionTemplate has begun the transaction. */
-  @Nullable Integer ofTemplate(TransactionExecution transaction) {
-    TransactionTemplate template = templates.get(transaction.getTransactionName());
-    return template == null ? null : template.getPropagationBehavior();
+  /** Reports the propagation of a new transaction, if a singleton TransactionTemplate has begun it. */
+  void reportTemplate(TransactionExecution transaction, EnclosingWork work) {
+    if (templates.get(transaction.getTransactionName()) instanceof TransactionTemplate template) {
+      work.notePropagation(transaction, template.getPropagationBehavior());
+    }
   }
 
   /** The proxy of a bean in a circular reference is seen only here. */
@@ -83,19 +77,9 @@ final class Propagations implements SmartInstantiationAwareBeanPostProcessor {
     @Override
     public @Nullable Object invoke(MethodInvocation invocation) throws Throwable {
       TransactionInfo info = currentTransactionInfo();
-      if (info == null || info.getTransactionAttribute() == null || info.getTransactionStatus() == null) {
-        return invocation.proceed();
-      }
-      int propagation = info.getTransactionAttribute().getPropagationBehavior();
-      ControllerCall call = ControllerCall.current();
-      ControllerCall.Outermost local = call == null ? null : call.find(info.getTransactionStatus());
-      if (local != null) {
-        local.propagation = propagation;
-      }
-      EnclosingWork work = EnclosingWork.current();
-      if (work != null && (propagation == TransactionDefinition.PROPAGATION_REQUIRES_NEW
-          || propagation == TransactionDefinition.PROPAGATION_NOT_SUPPORTED)) {
-        work.separate(info.getTransactionStatus());
+      if (info != null && info.getTransactionAttribute() != null && info.getTransactionStatus() != null
+          && EnclosingWork.current() instanceof EnclosingWork work) {
+        work.notePropagation(info.getTransactionStatus(), info.getTransactionAttribute().getPropagationBehavior());
       }
       return invocation.proceed();
     }

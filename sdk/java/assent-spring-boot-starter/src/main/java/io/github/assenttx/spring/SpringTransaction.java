@@ -121,7 +121,7 @@ final class SpringTransaction implements LocalTransaction {
         return branch;
       }
       throw new IllegalStateException(manager.getClass().getName() + " does not manage the connections of the application's DataSource");
-    } catch (RuntimeException e) {
+    } catch (Throwable e) {
       try {
         manager.rollback(status); // or else later work on this thread would join a transaction that never commits
       } catch (RuntimeException another) {
@@ -273,7 +273,7 @@ final class SpringTransaction implements LocalTransaction {
     @Override
     public void suspend() {
       EnclosingWork work = EnclosingWork.current();
-      if (work != null) {
+      if (work != null && !(work instanceof ControllerCall)) { // a controller outlives its branches
         work.beforeSuspension(branch.settings.lazy.source());
       }
     }

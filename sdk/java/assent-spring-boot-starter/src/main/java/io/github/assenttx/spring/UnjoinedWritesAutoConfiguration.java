@@ -2,14 +2,13 @@ package io.github.assenttx.spring;
 
 import io.github.assenttx.Assent;
 import org.springframework.beans.factory.ObjectProvider;
-import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnBean;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.context.annotation.Bean;
 import org.springframework.web.servlet.HandlerAdapter;
 
-/** Installs {@link UnjoinedWrites}. It requires other adapter beans, because the first one turns off a DispatcherServlet's defaults. */
+/** Installs {@link ControllerAdapter}. It requires other adapter beans, because the first one turns off a DispatcherServlet's defaults. */
 @AutoConfiguration(after = AssentAutoConfiguration.class, afterName = {
     "org.springframework.boot.autoconfigure.web.servlet.WebMvcAutoConfiguration",
     "org.springframework.boot.webmvc.autoconfigure.WebMvcAutoConfiguration"})
@@ -17,12 +16,7 @@ import org.springframework.web.servlet.HandlerAdapter;
 @ConditionalOnBean({AssentAutoConfiguration.class, HandlerAdapter.class})
 class UnjoinedWritesAutoConfiguration {
   @Bean
-  ControllerAdapter assentControllerAdapter() {
-    return new ControllerAdapter();
-  }
-
-  @Bean
-  static BeanPostProcessor assentUnjoinedWrites(ObjectProvider<Assent> assent, Propagations propagations) {
-    return WriteCheck.onEachManager(check -> new UnjoinedWrites(assent, check, propagations));
+  ControllerAdapter assentControllerAdapter(ObjectProvider<Assent> assent) {
+    return new ControllerAdapter(assent::getObject);
   }
 }

@@ -33,6 +33,8 @@ import jakarta.persistence.Id;
 import jakarta.persistence.LockModeType;
 import jakarta.persistence.PersistenceContext;
 import jakarta.persistence.Version;
+import java.io.IOException;
+import java.lang.reflect.UndeclaredThrowableException;
 import java.net.InetSocketAddress;
 import java.sql.Connection;
 import java.sql.PreparedStatement;
@@ -345,6 +347,20 @@ class LocalCommitTest {
     assertThrows(DataIntegrityViolationException.class, () -> checkout.run(() -> {
       context.getBean(JdbcTemplate.class).update("INSERT INTO purchase VALUES (1, 1, 'same'), (2, 2, 'same')");
       commits.add(PATIENT, debit(1000)); // which the bank would refuse
+    }));
+    audit();
+  }
+
+  @Test
+  void undeclaredExceptionOfALateHookRollsBack() throws Exception {
+    assertThrows(UndeclaredThrowableException.class, () -> checkout.run(() -> {
+      buy(1);
+      commits.beforeCommit(ready -> TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
+        @Override
+        public void beforeCommit(boolean readOnly) {
+          throw Undeclared.raise(new IOException());
+        }
+      }));
     }));
     audit();
   }

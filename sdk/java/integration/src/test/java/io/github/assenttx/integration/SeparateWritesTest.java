@@ -2,6 +2,7 @@ package io.github.assenttx.integration;
 
 import static io.github.assenttx.integration.Await.failure;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import com.zaxxer.hikari.HikariDataSource;
 import io.github.assenttx.Assent;
@@ -17,6 +18,8 @@ import jakarta.persistence.Entity;
 import jakarta.persistence.EntityManager;
 import jakarta.persistence.EntityManagerFactory;
 import jakarta.persistence.Id;
+import java.io.IOException;
+import java.lang.reflect.UndeclaredThrowableException;
 import java.sql.SQLException;
 import java.util.HashSet;
 import java.util.List;
@@ -46,6 +49,8 @@ import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.annotation.EnableTransactionManagement;
 import org.springframework.transaction.annotation.Propagation;
 import org.springframework.transaction.annotation.Transactional;
+import org.springframework.transaction.support.TransactionSynchronization;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.transaction.support.TransactionTemplate;
 
 /** Tests the local transactions that would commit by themselves inside an Assent transaction. */
@@ -250,6 +255,20 @@ class SeparateWritesTest {
     });
     save("afterwards");
     assertEquals(Set.of("new", "inside new", "not supported", "template", "inside template", "thread", "afterwards"), notes());
+  }
+
+  @Test
+  void undeclaredExceptionOfTheFlushRollsBack() throws Exception {
+    assertThrows(UndeclaredThrowableException.class, () -> methods.branchless(() -> methods.inLedger(() -> {
+      write("ledger", "before the flush");
+      TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
+        @Override
+        public void flush() {
+          throw Undeclared.raise(new IOException());
+        }
+      });
+    })));
+    assertEquals(Set.of(), notes());
   }
 
   @Test
