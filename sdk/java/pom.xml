@@ -132,7 +132,7 @@
         <jackson3.version>3.0.4</jackson3.version>
         <mybatis.version>3.5.19</mybatis.version>
         <mybatis-spring.version>3.0.6</mybatis-spring.version>
-        <uncompilable-tests>**/Jackson3*Test.java</uncompilable-tests>
+        <uncompilable-tests>%regex[.*/(Jackson3.*|.*Boot4)Test\.java]</uncompilable-tests>
       </properties>
     </profile>
     <profile>

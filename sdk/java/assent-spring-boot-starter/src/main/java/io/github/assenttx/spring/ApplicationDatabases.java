@@ -43,7 +43,8 @@ record ApplicationDatabases(BeanFactory beans) implements BeanPostProcessor {
   /** Leaves a database on another DataSource alone, because its branches may serve code that uses only their connections. */
   private void adopt(Database database) {
     if (database.framework() == null && database.source() == beans.getBeanProvider(DataSource.class).getIfUnique()
-        && beans.getBeanProvider(PlatformTransactionManager.class).getIfUnique() instanceof ResourceTransactionManager manager) {
+        && beans.getBeanProvider(PlatformTransactionManager.class).getIfUnique() instanceof ResourceTransactionManager manager
+        && !(manager instanceof AssentJtaTransactionManager)) {
       database.useFramework(new BranchTransactions(database.source(), manager, beans));
     }
   }

@@ -19,6 +19,7 @@ import org.springframework.context.annotation.ConditionContext;
 import org.springframework.context.annotation.Conditional;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.context.annotation.Primary;
+import org.springframework.core.env.ConfigurableEnvironment;
 import org.springframework.core.env.Environment;
 import org.springframework.core.type.AnnotatedTypeMetadata;
 import org.springframework.transaction.TransactionManager;
@@ -63,8 +64,8 @@ class AssentJtaAutoConfiguration {
   @Bean
   @Primary
   @ConditionalOnMissingBean(name = "transactionManager")
-  AssentJtaTransactionManager transactionManager(JtaManager jta, BeanFactory beans) {
-    AssentJtaTransactionManager manager = new AssentJtaTransactionManager(jta);
+  AssentJtaTransactionManager transactionManager(JtaManager jta, NamedDatabases databases, BeanFactory beans) {
+    AssentJtaTransactionManager manager = new AssentJtaTransactionManager(jta, databases);
     for (String name : CUSTOMIZERS) { // which apply spring.transaction.* and the beans that are listeners
       if (AssentAutoConfiguration.isPresent(name)) {
         Class<?> type = ClassUtils.resolveClassName(name, getClass().getClassLoader());
@@ -92,6 +93,15 @@ class AssentJtaAutoConfiguration {
     @Bean
     static HibernateJta assentHibernateJta(ObjectProvider<JtaManager> jta) {
       return new HibernateJta(jta);
+    }
+  }
+
+  @Configuration(proxyBeanMethods = false)
+  @ConditionalOnClass(name = {"jakarta.jms.Session", "org.springframework.jms.core.JmsTemplate"})
+  static class JmsConfiguration {
+    @Bean
+    static JmsDefaults assentJmsDefaults(ConfigurableEnvironment environment) {
+      return new JmsDefaults(environment);
     }
   }
 

@@ -5,33 +5,48 @@ import io.github.assenttx.JtaManager;
 import io.github.assenttx.ReplayedException;
 import jakarta.transaction.NotSupportedException;
 import jakarta.transaction.SystemException;
-import java.sql.SQLException;
+import java.util.List;
 import org.jspecify.annotations.Nullable;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.UnexpectedRollbackException;
 import org.springframework.transaction.jta.JtaTransactionManager;
 import org.springframework.transaction.jta.JtaTransactionObject;
 import org.springframework.transaction.support.DefaultTransactionStatus;
+import org.springframework.transaction.support.ResourceTransactionManager;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.transaction.support.TransactionSynchronizationUtils;
 
-/** Spring's manager for JTA, with what {@link LocalCommits} and {@link SeparateWrites} need from it. */
+/**
+ * Spring's manager for JTA, with isolation levels, and with what {@link LocalCommits} and {@link SeparateWrites} need from it.
+ *
+ * <p>As a ResourceTransactionManager, it tells Spring that it covers only its own databases. A JMS listener's container therefore makes
+ * its session transacted, unless told otherwise. A container that counted on XA would acknowledge each message before the listener runs.
+ */
 @SuppressWarnings("serial") // like its superclass, it could be deserialized only with JNDI
-class AssentJtaTransactionManager extends JtaTransactionManager {
+class AssentJtaTransactionManager extends JtaTransactionManager implements ResourceTransactionManager {
+  private static final boolean HAS_JMS = AssentAutoConfiguration.isPresent("jakarta.jms.Session")
+      && AssentAutoConfiguration.isPresent("org.springframework.jms.core.JmsTemplate");
   /** Whether the transaction that is beginning has the propagation REQUIRES_NEW. */
   private static final ThreadLocal<Boolean> REQUIRES_NEW = ThreadLocal.withInitial(() -> false);
 
   private final JtaManager jta;
+  private final JtaIsolation isolation;
 
-  AssentJtaTransactionManager(JtaManager jta) {
+  AssentJtaTransactionManager(JtaManager jta, NamedDatabases databases) {
     super(jta, jta);
     this.jta = jta;
+    this.isolation = new JtaIsolation(jta, databases);
   }
 
   /** Returns the check of the JTA transaction that begins now, with or without Spring, or null if that transaction may write. */
   static @Nullable SeparateWrites beginCheck() {
     return REQUIRES_NEW.get() ? null : SeparateWrites.begin(SeparateWrites.Kind.JTA, "a JTA transaction");
+  }
+
+  @Override
+  public Object getResourceFactory() {
+    return jta;
   }
 
   @Override
@@ -43,24 +58,53 @@ class AssentJtaTransactionManager extends JtaTransactionManager {
     } finally {
       REQUIRES_NEW.remove();
     }
+    isolation.begin(definition.getIsolationLevel());
   }
 
-  /** Spring closes the transaction's entity managers before the JTA commit, so callbacks run in the last of its before-commit hooks. */
+  /** Spring calls this before the transaction begins, which is too early to set a level. */
+  @Override
+  protected void applyIsolationLevel(JtaTransactionObject transaction, int level) {
+    JtaIsolation.checkKnown(level);
+  }
+
+  /** Spring calls this for each scope, also for one that joins a transaction. */
+  @Override
+  protected void prepareSynchronization(DefaultTransactionStatus status, TransactionDefinition definition) {
+    if (status.hasTransaction() && !status.isNewTransaction()) {
+      isolation.join(definition.getIsolationLevel());
+    }
+    super.prepareSynchronization(status, definition);
+    if (HAS_JMS && status.isNewSynchronization()) {
+      TransactionSynchronizationManager.registerSynchronization(new JmsSessions());
+    }
+  }
+
+  /**
+   * Spring closes the transaction's entity managers before the JTA commit, so callbacks run right after its before-commit hooks. One hook
+   * stands in for the others, so that they all run as {@link CommitSteps}.
+   */
   @Override
   protected void prepareForCommit(DefaultTransactionStatus status) {
     if (!status.isNewTransaction() || !status.isNewSynchronization()) {
       return;
     }
-    TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
+    List<TransactionSynchronization> hooks = TransactionSynchronizationManager.getSynchronizations();
+    replaceHooks(List.of(new TransactionSynchronization() {
       @Override
       public void beforeCommit(boolean readOnly) {
-        try {
+        replaceHooks(hooks);
+        CommitSteps.run(() -> {
+          TransactionSynchronizationUtils.triggerBeforeCommit(readOnly);
           jta.runCallbacks(TransactionSynchronizationUtils::triggerFlush);
-        } catch (SQLException e) {
-          throw LocalCommits.translate(e);
-        }
+        });
       }
-    });
+    }));
+  }
+
+  private static void replaceHooks(List<TransactionSynchronization> hooks) {
+    TransactionSynchronizationManager.clearSynchronization();
+    TransactionSynchronizationManager.initSynchronization();
+    hooks.forEach(TransactionSynchronizationManager::registerSynchronization);
   }
 
   /** The caller gets Assent's exceptions as from any local commit. Other failures arrive as they do with any JTA manager. */

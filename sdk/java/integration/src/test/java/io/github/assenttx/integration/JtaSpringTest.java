@@ -1,6 +1,7 @@
 package io.github.assenttx.integration;
 
 import static io.github.assenttx.integration.Await.failure;
+import static io.github.assenttx.integration.JtaApplications.assertCause;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
@@ -22,13 +23,14 @@ import io.github.assenttx.jtashop.ledger.Entries;
 import io.github.assenttx.jtashop.ledger.Entry;
 import io.github.assenttx.jtashop.orders.Purchase;
 import io.github.assenttx.jtashop.orders.Purchases;
-import io.github.assenttx.spring.AssentAutoConfiguration;
 import io.github.assenttx.spring.AssentRequestInterceptor;
 import io.github.assenttx.spring.AssentTransactional;
 import io.github.assenttx.spring.LocalCommits;
 import io.micrometer.core.instrument.MeterRegistry;
 import jakarta.transaction.Status;
 import jakarta.transaction.UserTransaction;
+import java.io.IOException;
+import java.lang.reflect.UndeclaredThrowableException;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.Callable;
@@ -42,26 +44,32 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.extension.RegisterExtension;
 import org.junit.jupiter.api.function.Executable;
 import org.springframework.boot.builder.SpringApplicationBuilder;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
+import org.springframework.context.annotation.Bean;
 import org.springframework.core.NestedExceptionUtils;
-import org.springframework.core.env.MapPropertySource;
 import org.springframework.dao.DataAccessException;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.LazyConnectionDataSourceProxy;
 import org.springframework.jdbc.support.JdbcTransactionManager;
 import org.springframework.orm.jpa.LocalContainerEntityManagerFactoryBean;
 import org.springframework.orm.jpa.vendor.HibernateJpaVendorAdapter;
+import org.springframework.transaction.InvalidIsolationLevelException;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionManager;
 import org.springframework.transaction.UnexpectedRollbackException;
+import org.springframework.transaction.annotation.EnableTransactionManagement;
+import org.springframework.transaction.annotation.Isolation;
 import org.springframework.transaction.annotation.Propagation;
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.event.TransactionPhase;
 import org.springframework.transaction.event.TransactionalEventListener;
 import org.springframework.transaction.jta.JtaTransactionManager;
+import org.springframework.transaction.support.TransactionSynchronization;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.transaction.support.TransactionTemplate;
 import org.springframework.web.bind.annotation.RequestMapping;
 import org.springframework.web.bind.annotation.RestController;
@@ -73,7 +81,9 @@ class JtaSpringTest {
   private static final AtomicLong IDS = new AtomicLong();
   private static final String BOTH = "orders ledger";
 
-  private static JtaServers fixture;
+  @RegisterExtension
+  static final JtaApplications APPS = new JtaApplications();
+
   private static Postgres orders;
   private static Postgres ledger;
   private static ConfigurableApplicationContext context;
@@ -116,6 +126,16 @@ class JtaSpringTest {
 
     @Transactional(readOnly = true)
     public void readOnly(Runnable work) {
+      work.run();
+    }
+
+    @Transactional(isolation = Isolation.SERIALIZABLE)
+    public void serializable(Runnable work) {
+      work.run();
+    }
+
+    @Transactional(isolation = Isolation.READ_COMMITTED)
+    public void readCommitted(Runnable work) {
       work.run();
     }
 
@@ -167,18 +187,16 @@ class JtaSpringTest {
 
   @BeforeAll
   static void start() throws Exception {
-    fixture = new JtaServers();
-    orders = fixture.add("orders-db", "SELECT 1");
-    ledger = fixture.add("ledger-db", "SELECT 1");
-    context = shop(fixture, orders, ledger, Methods.class, Controller.class).run("--spring.jpa.open-in-view=true",
+    orders = APPS.orders;
+    ledger = APPS.ledger;
+    context = shop(APPS.servers, orders, ledger, Methods.class, Controller.class).run("--spring.jpa.open-in-view=true",
         "--spring.transaction.default-timeout=2m", "--management.endpoint.health.show-details=always");
     Await.equal(true, () -> context.getBean(JtaManager.class).probeResults().values().stream().allMatch(probe -> probe.problem() == null));
   }
 
   @AfterAll
-  static void stop() throws Exception {
+  static void stop() {
     context.close();
-    fixture.close();
   }
 
   @AfterEach
@@ -202,11 +220,6 @@ class JtaSpringTest {
     return failure;
   }
 
-  private static void assertCause(String text, Throwable failure) {
-    String cause = NestedExceptionUtils.getMostSpecificCause(failure).getMessage();
-    assertTrue(cause.contains(text), cause);
-  }
-
   private static RestClient.Builder client() {
     return RestClient.builder().baseUrl(WebService.url(context));
   }
@@ -226,6 +239,88 @@ class JtaSpringTest {
   @Test
   void failedFlushRollsBackBoth() throws Exception {
     assertCause("entry_cents_check", rollsBack(UnexpectedRollbackException.class, () -> checkout.place(id, -5)));
+  }
+
+  @Test
+  void undeclaredExceptionOfAHookEndsTheTransaction() throws Exception {
+    rollsBack(UndeclaredThrowableException.class, () -> methods.plain(() -> {
+      purchases.saveAndFlush(new Purchase(id, 5));
+      TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
+        @Override
+        public void beforeCommit(boolean readOnly) {
+          entries.saveAndFlush(new Entry(id, 5));
+          throw Undeclared.raise(new IOException());
+        }
+      });
+    }));
+    assertEquals(Map.of(), TransactionSynchronizationManager.getResourceMap());
+    checkout.place(id, 5);
+    assertEquals(BOTH, stored(id));
+  }
+
+  private static void assertLevel(String level) {
+    for (String bean : List.of("ordersDs", "ledgerDs")) {
+      JdbcTemplate sql = new JdbcTemplate(context.getBean(bean, DataSource.class));
+      assertEquals(level, sql.queryForObject("SHOW transaction_isolation", String.class));
+    }
+  }
+
+  @Test
+  void isolationLevelCoversOneTransaction() throws Exception {
+    methods.serializable(() -> {
+      checkout.place(id, 5);
+      methods.separate(() -> assertLevel("read committed"));
+      methods.readCommitted(() -> assertLevel("serializable"));
+      methods.serializable(() -> assertLevel("serializable"));
+    });
+    assertEquals(BOTH, stored(id));
+    methods.plain(() -> assertLevel("read committed"));
+  }
+
+  @Test
+  void joiningMethodGetsItsLevelOrIsRefused() {
+    methods.plain(() -> methods.serializable(() -> assertLevel("serializable")));
+    methods.plain(() -> {
+      assertLevel("read committed");
+      methods.readCommitted(() -> assertLevel("read committed"));
+      failure(InvalidIsolationLevelException.class, "REQUIRES_NEW", () -> methods.serializable(() -> {}));
+    });
+  }
+
+  @Test
+  void poolsLevelSatisfiesAJoiningMethod() throws Exception {
+    try (var app = APPS.start(Map.of(), beans -> Map.of("ordersDs", orders, "ledgerDs", ledger).forEach((name, database) -> {
+      HikariDataSource pool = database.pool(2);
+      pool.setTransactionIsolation("TRANSACTION_SERIALIZABLE");
+      beans.registerBean(name, HikariDataSource.class, () -> pool);
+    }))) {
+      JdbcTemplate sql = new JdbcTemplate(app.getBean("ledgerDs", DataSource.class));
+      TransactionTemplate joining = new TransactionTemplate(app.getBean(JtaTransactionManager.class));
+      JtaApplications.commit(app, () -> List.of(Isolation.REPEATABLE_READ, Isolation.SERIALIZABLE).forEach(level -> {
+        joining.setIsolationLevel(level.value());
+        assertEquals("serializable", joining.execute(status -> sql.queryForObject("SHOW transaction_isolation", String.class)));
+      }));
+    }
+  }
+
+  @EnableTransactionManagement
+  static class OldName {
+    @Bean
+    PlatformTransactionManager xatx(JtaTransactionManager manager) {
+      return manager;
+    }
+
+    @Transactional("xatx")
+    public void run(Runnable work) {
+      work.run();
+    }
+  }
+
+  @Test
+  void managerMayHaveASecondName() throws Exception {
+    try (var app = APPS.start(Map.of(), beans -> beans.register(OldName.class))) {
+      app.getBean(OldName.class).run(() -> assertEquals(Status.STATUS_ACTIVE, app.getBean(JtaManager.class).getStatus()));
+    }
   }
 
   @Test
@@ -345,7 +440,7 @@ class JtaSpringTest {
       checkout.place(id, 6);
       commits.add(options, receipt);
     }));
-    Await.equal(true, () -> fixture.actions.contains("receipt " + id));
+    Await.equal(true, () -> APPS.servers.actions.contains("receipt " + id));
     assertEquals(List.of("5"), orders.query("SELECT cents FROM purchase WHERE id = " + id));
     assertEquals(List.of("5"), ledger.query("SELECT cents FROM entry WHERE id = " + id));
   }
@@ -408,7 +503,7 @@ class JtaSpringTest {
     rollsBack(DataAccessException.class, () -> place.accept(-5L));
     place.accept(5L);
     assertEquals(List.of("42"), orders.query("SELECT charge FROM purchase WHERE id = " + id));
-    assertEquals(List.of("card 5"), fixture.actions.stream().filter(action -> action.contains("card")).toList());
+    assertEquals(List.of("card 5"), APPS.servers.actions.stream().filter(action -> action.contains("card")).toList());
   }
 
   /** Calls the controller from a transaction, and returns its response. */
@@ -484,57 +579,37 @@ class JtaSpringTest {
     assertTrue(health.contains("\"probe.ledger-db\":true"), health);
   }
 
-  /** Returns an application with the pools ordersDs and ledgerDs, which has not started yet. */
-  private static AnnotationConfigApplicationContext small(Map<String, Object> more) throws ClassNotFoundException {
-    AnnotationConfigApplicationContext small = new AnnotationConfigApplicationContext();
-    small.getEnvironment().getPropertySources().addFirst(new MapPropertySource("usual", Map.of("assent.endpoints",
-        fixture.servers.coordinator.url(), "assent.databases.ordersds", "orders-db", "assent.databases.ledgerDs", "ledger-db")));
-    small.getEnvironment().getPropertySources().addFirst(new MapPropertySource("more", more));
-    small.registerBean("ordersDs", HikariDataSource.class, () -> orders.pool(2));
-    small.registerBean("ledgerDs", HikariDataSource.class, () -> ledger.pool(2));
-    small.register(AssentAutoConfiguration.class, Class.forName("io.github.assenttx.spring.AssentJtaAutoConfiguration"));
-    return small;
-  }
-
-  private static void assertRefused(String problem, Map<String, Object> properties, Consumer<AnnotationConfigApplicationContext> change)
-      throws ClassNotFoundException {
-    try (AnnotationConfigApplicationContext small = small(properties)) {
-      change.accept(small);
-      assertCause(problem, assertThrows(RuntimeException.class, small::refresh));
-    }
-  }
-
   private static DataSource lazyLedger(AnnotationConfigApplicationContext small) {
     return new LazyConnectionDataSourceProxy(small.getBean("ledgerDs", DataSource.class));
   }
 
   @Test
   void wrongSettingsStopTheApplication() throws Exception {
-    assertRefused("cannot be combined with assent.own", Map.of("assent.own", "orders-db"), small -> {});
-    assertRefused("cannot be combined with assent.decided-by", Map.of("assent.decided-by", "orders-db"), small -> {});
-    assertRefused("cannot be combined with assent.participant", Map.of("assent.participant.name", "shop"), small -> {});
-    assertRefused("named twice", Map.of("assent.databases.ledgerDs", "orders-db"), small -> {});
-    assertRefused("assent.databases.typo names no DataSource", Map.of("assent.databases.typo", "third-db"), small -> {});
-    assertRefused("the DataSource third would commit by itself", Map.of(),
+    APPS.assertRefused("cannot be combined with assent.own", Map.of("assent.own", "orders-db"), small -> {});
+    APPS.assertRefused("cannot be combined with assent.decided-by", Map.of("assent.decided-by", "orders-db"), small -> {});
+    APPS.assertRefused("cannot be combined with assent.participant", Map.of("assent.participant.name", "shop"), small -> {});
+    APPS.assertRefused("named twice", Map.of("assent.databases.ledgerDs", "orders-db"), small -> {});
+    APPS.assertRefused("assent.databases.typo names no DataSource", Map.of("assent.databases.typo", "third-db"), small -> {});
+    APPS.assertRefused("the DataSource third would commit by itself", Map.of(),
         small -> small.registerBean("third", DataSource.class, () -> orders.pool(1)));
-    assertRefused("leads to other DataSources", Map.of("assent.databases.lazy", "third-db"),
+    APPS.assertRefused("leads to other DataSources", Map.of("assent.databases.lazy", "third-db"),
         small -> small.registerBean("lazy", DataSource.class, () -> lazyLedger(small)));
   }
 
   @Test
   void wrongBeansStopTheApplication() throws Exception {
     for (String name : List.of("transactionManager", "other")) {
-      assertRefused("the transaction manager " + name + " would commit", Map.of(),
+      APPS.assertRefused("the transaction manager " + name + " would commit", Map.of(),
           small -> small.registerBean(name, JdbcTransactionManager.class, () -> new JdbcTransactionManager(lazyLedger(small))));
     }
-    assertRefused("would never flush", Map.of(), small -> small.registerBean(LocalContainerEntityManagerFactoryBean.class, () -> {
+    APPS.assertRefused("would never flush", Map.of(), small -> small.registerBean(LocalContainerEntityManagerFactoryBean.class, () -> {
       LocalContainerEntityManagerFactoryBean unit = new LocalContainerEntityManagerFactoryBean();
       unit.setDataSource(small.getBean("ledgerDs", DataSource.class));
       unit.setPackagesToScan(Entry.class.getPackageName());
       unit.setJpaVendorAdapter(new HibernateJpaVendorAdapter());
       return unit;
     }));
-    assertRefused("does not join", Map.of(), small -> small.registerBean(LocalContainerEntityManagerFactoryBean.class, () -> {
+    APPS.assertRefused("does not join", Map.of(), small -> small.registerBean(LocalContainerEntityManagerFactoryBean.class, () -> {
       LocalContainerEntityManagerFactoryBean unit = Shop.unit(small.getBean("ledgerDs", DataSource.class), Entry.class);
       unit.setJpaPropertyMap(Map.of("hibernate.transaction.jta.platform", NoJtaPlatform.INSTANCE,
           "hibernate.dialect", "org.hibernate.dialect.PostgreSQLDialect"));
@@ -544,7 +619,7 @@ class JtaSpringTest {
 
   @Test
   void withoutAssentOnlyOneDatabaseCommits() throws Exception {
-    try (AnnotationConfigApplicationContext small = small(Map.of("assent.enabled", "false"))) {
+    try (AnnotationConfigApplicationContext small = APPS.create(Map.of("assent.enabled", "false"))) {
       small.refresh();
       TransactionTemplate template = new TransactionTemplate(small.getBean(JtaTransactionManager.class));
       Runnable book = () -> new JdbcTemplate(small.getBean("ledgerDs", DataSource.class)).update("INSERT INTO entry VALUES (?, 5)", id);
@@ -559,7 +634,7 @@ class JtaSpringTest {
 
   @Test
   void excludedDatabaseMayHaveItsOwnManager() throws Exception {
-    try (AnnotationConfigApplicationContext small = small(Map.of("assent.databases.reports", "-"))) {
+    try (AnnotationConfigApplicationContext small = APPS.create(Map.of("assent.databases.reports", "-"))) {
       small.getBeanDefinition("ledgerDs").setLazyInit(true);
       small.registerBean("reports", HikariDataSource.class, () -> orders.pool(1));
       small.registerBean(JdbcTransactionManager.class, () -> new JdbcTransactionManager(small.getBean("reports", DataSource.class)));
