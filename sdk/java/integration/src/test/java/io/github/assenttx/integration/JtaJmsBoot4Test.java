@@ -7,12 +7,10 @@ import static io.github.assenttx.integration.JtaApplications.source;
 import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
-import static org.junit.jupiter.api.Assertions.assertLinesMatch;
 import static org.junit.jupiter.api.Assertions.assertNotNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import jakarta.jms.ConnectionFactory;
-import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.UUID;
@@ -201,24 +199,24 @@ class JtaJmsBoot4Test {
   @ParameterizedTest
   @CsvSource({"transacted, false", "acknowledge-mode, client"})
   void explicitSettingWins(String setting, String value) throws Exception {
-    try (Log log = new Log(); var explicit = start(Map.of("spring.jms.listener.session." + setting, value,
+    try (var explicit = start(Map.of("spring.jms.listener.session." + setting, value,
         "spring.jms.template.session." + setting, value, "spring.jms.listener.auto-startup", false), Idle.class)) {
       var container = explicit.getBean(JmsListenerEndpointRegistry.class).getListenerContainer("idle");
       assertFalse(((DefaultMessageListenerContainer) container).isSessionTransacted());
       rollBack(explicit, () -> explicit.getBean(JmsTemplate.class).convertAndSend(id, "survives"));
       assertEquals(Set.of("survives"), sent());
-      assertEquals(0, log.count("JmsTemplate"));
     }
   }
 
   @Test
-  void templateOfTheApplicationGetsAWarning() {
-    try (Log log = new Log()) {
-      JmsTemplate own = new JmsTemplate(CONNECTIONS);
-      app.getBeanFactory().initializeBean(own, "plain");
-      own.setSessionTransacted(true);
-      app.getBeanFactory().initializeBean(own, "transacted");
-      assertLinesMatch(List.of("the messages of the JmsTemplate plain will survive a rollback.*"), log.messages);
-    }
+  void templateOfTheApplicationIsTransactedUnlessItHasAnAcknowledgeMode() {
+    JmsTemplate plain = new JmsTemplate(CONNECTIONS);
+    JmsTemplate explicit = new JmsTemplate(CONNECTIONS);
+    explicit.setSessionAcknowledgeModeName("DUPS_OK_ACKNOWLEDGE");
+    app.getBeanFactory().initializeBean(plain, "plain");
+    app.getBeanFactory().initializeBean(explicit, "explicit");
+    rollBack(app, () -> plain.convertAndSend(id, "rolled back"));
+    rollBack(app, () -> explicit.convertAndSend(id, "survives"));
+    assertEquals(Set.of("survives"), sent());
   }
 }
