@@ -131,7 +131,7 @@ func (s *sqlActions) resolve(ctx context.Context, c *Call) (context.Context, *Ca
 	}
 	resolved.judgment = action.judge(c.Action, c.Phase, c.misfitPolicy, c.Operations[0])
 	if c.fields != nil {
-		*c.fields = fieldReport{checked: c.misfitPolicy.checksFields() && action.types.work.Closed(), dropped: resolved.judgment.dropped}
+		*c.fields = fieldReport{checked: c.misfitPolicy.checksFields() && action.types.work.Inspectable(), dropped: resolved.judgment.dropped}
 	}
 	ctx, err := s.p.admitJudged(ctx, &resolved)
 	return ctx, &resolved, err

@@ -35,7 +35,7 @@ const (
 // misfitPolicy is what a call's headers say about misfits.
 type misfitPolicy struct {
 	onMisfit string
-	ignored  string // the tokens of the fields that no instance knows, separated by commas
+	ignored  string // tokens, separated by commas: the fields of a message that no instance knows, or those that an undo's do has dropped
 }
 
 func misfitPolicyIn(h http.Header) misfitPolicy {
@@ -48,11 +48,15 @@ func (m misfitPolicy) checksFields() bool { return m.declines() || m.onMisfit ==
 
 // forbids reports whether a handler must not run without the unknown fields.
 func (m misfitPolicy) forbids(unknown []string) bool {
-	if len(unknown) == 0 || !m.declines() {
-		return len(unknown) > 0 && m.checksFields()
+	return m.checksFields() && len(m.withoutIgnored(unknown)) > 0
+}
+
+func (m misfitPolicy) withoutIgnored(unknown []string) []string {
+	if len(unknown) == 0 || m.ignored == "" {
+		return unknown
 	}
 	ignored := strings.FieldsFunc(m.ignored, func(r rune) bool { return r == ',' || r == ' ' })
-	return slices.ContainsFunc(payload.Tokens(unknown), func(token string) bool { return !slices.Contains(ignored, token) })
+	return slices.DeleteFunc(slices.Clone(unknown), func(path string) bool { return slices.Contains(ignored, payload.Token(path)) })
 }
 
 // misfitError describes a misfit. Its text quotes no value, so the coordinator may see it.
@@ -183,7 +187,7 @@ func (a *Action) judge(name string, phase Phase, policy misfitPolicy, text json.
 	switch phase {
 	case PhaseUndo: // the undo's own type may omit fields on purpose
 		_, err = j.decode(a.types.undo, text)
-		handler, unknown = "the undo of "+name, a.types.work.Unknown(text)
+		handler, unknown = "the undo of "+name, policy.withoutIgnored(a.types.work.Unknown(text))
 	case PhaseValidate:
 		_, err = j.decode(a.types.validate, text)
 	default:

@@ -210,3 +210,21 @@ func TestCheckPendingPagesSkipsEndedTransactionsAndNeedsPayloads(t *testing.T) {
 		t.Errorf("with hidden payloads: %q, %v", got, err)
 	}
 }
+
+func TestAStructIsCheckedEvenIfItIsOpen(t *testing.T) {
+	type open struct {
+		Room   string
+		Others map[string]any `json:",embed"`
+	}
+	for want, a := range map[string]participant.ExternalAction{"checked": chargeOf[open](), "": chargeOf[map[string]any]()} {
+		h := start(t, openLedger(t, ledgerFile(t)), withCharge(a, participant.Limits{})).Handler()
+		w := ask(h, id(1000), "charge/do", `{"room":"a","view":1}`, "Assent-On-Misfit", "decline")
+		if w.Code != http.StatusOK || w.Header().Get("Assent-Fields") != want || w.Header().Get("Assent-Dropped-Fields") != "" {
+			t.Errorf("got %d with %v, want 200 with Assent-Fields %q and no dropped fields", w.Code, w.Header(), want)
+		}
+	}
+}
+
+func chargeOf[P any]() participant.ExternalAction {
+	return participant.ExternalAction{}.WithDo(func(context.Context, participant.ExternalCall, P) (any, error) { return nil, nil })
+}

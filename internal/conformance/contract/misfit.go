@@ -38,6 +38,7 @@ const (
 	complete    = plain + `,"address":{"city":"Oslo"},"lines":[{"sku":"a"},{"sku":"b"}],"prices":{"a":{"cents":5}},"notes":{"text":"t"}`
 	discounted  = plain + `,"discount":"` + secret + `"`
 	withZip     = plain + `,"address":{"city":"Oslo","zip":"` + secret + `"}`
+	withMood    = plain + `,"notes":{"text":"t","mood":"` + secret + `","void":null}`
 	undecodable = `"amount":"` + secret + `"`
 )
 
@@ -96,7 +97,7 @@ func (in invocation) under(mode string) invocation {
 	return in
 }
 
-// ignoring returns a copy of a message that is to be declined, except for the given tokens.
+// ignoring returns a copy of a message or an undo that is to be declined, except for the given tokens.
 func (in invocation) ignoring(tokens ...string) invocation {
 	in.branch = in.sending(ignoreHeader, strings.Join(tokens, ",")).under(decline)
 	return in
@@ -189,6 +190,15 @@ func droppedTokens(r response) []string {
 // does delivers a do that must succeed, and checks its headers.
 func (in invocation) does(checked bool, dropped ...string) {
 	in.env.checkFields(in.must("do", rm.Executed), checked, dropped...)
+}
+
+// doesWithNotes delivers a do that must be checked. The type of notes may keep its extra members, or else discard and list them.
+func (in invocation) doesWithNotes(extra ...string) {
+	r := in.must("do", rm.Executed)
+	if len(droppedTokens(r)) == 0 {
+		extra = nil
+	}
+	in.env.checkFields(r, true, extra...)
 }
 
 // numbered returns the members of a bill with n unknown fields, whose names begin with "extra_".

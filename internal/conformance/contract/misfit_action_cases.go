@@ -17,7 +17,11 @@ var misfitActionCases = []branchCase{
 	{name: "a do that fits is reported as checked, and so is its duplicate", run: func(e *env) {
 		for _, action := range typedActions {
 			for _, members := range fitting {
-				e.typed(action, members).under(decline).does(true)
+				var extra []string
+				if members == withLongNotes {
+					extra = []string{"notes.mood", "notes.more"}
+				}
+				e.typed(action, members).under(decline).doesWithNotes(extra...)
 			}
 			in := e.typed(action, complete)
 			in.under(refuse).does(true)
@@ -28,11 +32,21 @@ var misfitActionCases = []branchCase{
 			in.effects(0)
 		}
 	}},
-	{name: "an open type is not reported as checked", needs: []feature{undoes, echoes}, run: func(e *env) {
+	{name: "a handler that takes any payload does not decline", needs: []feature{undoes, echoes}, run: func(e *env) {
 		in := (&actionEnv{e, &e.suite.target.Action}).invocation(e.echo("1")).under(decline)
-		in.does(false)
+		in.must("do", rm.Executed)
 		in.under(refuse).must("undo", rm.Done)
 		in.effects(0)
+	}},
+	{name: "a do is checked although an open type has an extra member, which only an undoable action may list", run: func(e *env) {
+		for _, action := range typedActions {
+			for _, mode := range []string{decline, refuse} {
+				e.typed(action, withMood).under(mode).doesWithNotes("notes.mood")
+			}
+			message := e.typed(action, withMood).under(decline)
+			message.afterCommit = true
+			message.does(true)
+		}
 	}},
 	{name: "a declined do changes nothing", run: func(e *env) {
 		in := e.typed("bill", discounted)
@@ -87,6 +101,20 @@ var misfitActionCases = []branchCase{
 			in.effects(1 - i) // pay has no effects
 			in.must("undo", rm.Done)
 			in.effects(0)
+		}
+	}},
+	{name: "an undo does not wait for the fields that its do has dropped", run: func(e *env) {
+		for i, action := range typedActions {
+			for _, mode := range []string{decline, refuse} {
+				in := e.typed(action, withZip+`,"a,b":1`)
+				in.result = in.must("do", rm.Executed).Results[0]
+				r, _ := in.ignoring("a%2Cb").deliver("undo")
+				e.readDecline(r, "undo")
+				in.ignoring("a%2Cb", "address", "zip").under(refuse).cannotUndo(action, "address.zip")
+				in.effects(1 - i) // pay has no effects
+				in.ignoring("gone", "a%2Cb", "address.zip").under(mode).must("undo", rm.Done)
+				in.effects(0)
+			}
 		}
 	}},
 	{name: "a duplicate undo needs no fitting payload", run: func(e *env) {

@@ -27,12 +27,14 @@ var unknownFields = []struct {
 // longName is two characters shorter than the longest token.
 var longName = strings.Repeat("x", 118)
 
+const withLongNotes = plain + `,"notes":{"text":"t","mood":1,"more":{"deep":[{"deeper":1}]}}`
+
 // fitting holds the members of bills that have no unknown fields.
 var fitting = []string{
 	plain,
 	complete,
 	plain + `,"discount":null,"address":{"city":"Oslo","zip":null},"lines":[{"sku":"a","note":null}],"prices":{"a":{"cents":1,"tax":null}}`,
-	plain + `,"notes":{"text":"t","mood":1,"more":{"deep":[{"deeper":1}]}}`,
+	withLongNotes,
 	plain + `,"lines":[],"prices":{"cents":{"cents":1},"a.b":{"cents":1},"*":{"cents":1}},"notes":{}`,
 }
 

@@ -57,16 +57,17 @@ func OfOperation[T any]() *Type {
 			return t
 		}
 	}
-	t.skipsOp, t.cutsOp = true, !t.Closed()
+	t.skipsOp, t.cutsOp = true, t.root.kind == opaque || t.root.kind == object && t.root.element != nil
 	return t
 }
 
 // Err returns why no payload can be decoded into the type, such as a malformed tag.
 func (t *Type) Err() error { return t.err }
 
-// Closed reports whether the type has unknown fields at its top level. A nil Type stands for a raw handler, and is open.
-func (t *Type) Closed() bool {
-	return t != nil && t.root.kind != opaque && (t.root.kind != object || t.root.element == nil)
+// Inspectable reports whether the type shows which fields its handler gets. A struct does, even with an embedded map. A map,
+// an interface and a type with its own unmarshaler do not, and neither does a nil Type, which stands for a raw handler.
+func (t *Type) Inspectable() bool {
+	return t != nil && t.root.kind != opaque && t.root.goType.Kind() != reflect.Map
 }
 
 // Decode returns a pointer to the decoded value, and the paths of the fields that the value lacks. A null is decoded

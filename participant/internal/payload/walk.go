@@ -120,19 +120,24 @@ func join(path [][]byte) string {
 	return text.String()
 }
 
-// Tokens returns the forms in which the coordinator gets paths, without duplicates.
+// Token returns the form in which the coordinator gets a path.
+func Token(path string) string {
+	var text []byte
+	for _, c := range []byte(path[:min(len(path), maxTokenBytes)]) {
+		if 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || strings.IndexByte("_.-[]*", c) >= 0 {
+			text = append(text, c)
+		} else {
+			text = fmt.Appendf(text, "%%%02X", c)
+		}
+	}
+	return string(text[:min(len(text), maxTokenBytes)])
+}
+
+// Tokens returns the tokens of paths, without duplicates.
 func Tokens(paths []string) []string {
 	tokens := make([]string, 0, len(paths))
 	for _, path := range paths {
-		var text []byte
-		for _, c := range []byte(path[:min(len(path), maxTokenBytes)]) {
-			if 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || strings.IndexByte("_.-[]*", c) >= 0 {
-				text = append(text, c)
-			} else {
-				text = fmt.Appendf(text, "%%%02X", c)
-			}
-		}
-		if token := string(text[:min(len(text), maxTokenBytes)]); !slices.Contains(tokens, token) {
+		if token := Token(path); !slices.Contains(tokens, token) {
 			tokens = append(tokens, token)
 		}
 	}
