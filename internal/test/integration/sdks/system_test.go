@@ -217,6 +217,7 @@ func (s *site) connect(t *testing.T) *pgx.Conn {
 func (s *site) readPostgres(ctx context.Context, t *testing.T) ledger {
 	t.Helper()
 	conn := s.connect(t)
+	defer conn.Close(ctx) // a test may poll, and would otherwise use up the server's connections
 	each := func(query string, row func(), columns ...any) {
 		t.Helper()
 		rows, err := conn.Query(ctx, query)
