@@ -117,6 +117,11 @@ def test_check_pending_skips_a_transaction_that_is_gone(pending: list[str], monk
     assert len(version(pending, Booking, Booking, None).check_pending()) == 2
 
 
+def test_the_outcome_of_a_key_names_the_identity(pending: list[str]) -> None:
+    with Client(pending, token="admin") as client:
+        assert client.outcome("order/1", deadline=120).identity == "admin"
+
+
 @pytest.mark.parametrize("role", ["read", "register"])
 def test_check_pending_fails_without_the_payloads(pending: list[str], role: str) -> None:
     with pytest.raises(Rejected, match="PERMISSION_DENIED"):

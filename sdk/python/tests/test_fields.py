@@ -25,10 +25,12 @@ from pydantic import (
     with_config,
 )
 from pydantic.alias_generators import to_camel
+from sqlalchemy import create_engine
 
-from assent_tx import Action, _json
+from assent_tx import Action, Participant, _json
 from assent_tx._handlers import Handler
 from assent_tx._misfits import Misfit, Policy, declined, policy_of
+from assent_tx.sqlalchemy import SQLAlchemy
 
 
 class A(BaseModel):
@@ -246,14 +248,65 @@ def test_a_type_knows_all_that_it_sends(sent: Any) -> None:
 
 
 @pytest.mark.parametrize(
-    ("annotation", "is_closed"),
+    ("annotation", "has_fields"),
     [
-        *((closed, True) for closed in (A, Forbidding, Plain, Keys, Pet, A | None, list[A])),
-        *((lenient, False) for lenient in (Any, dict, dict[str, A], Ignoring, Renaming, A | dict, list[dict], int)),
+        *((named, True) for named in (A, Forbidding, Ignoring, Collecting, Plain, Keys, Pet, A | None, list[A])),
+        *((raw, False) for raw in (Any, dict, dict[str, A], Renaming, A | dict, list[dict], int)),
     ],
 )
-def test_only_a_closed_type_reports_that_it_has_checked(annotation: Any, is_closed: bool) -> None:
-    assert handler(annotation)._payload.shape.is_closed == is_closed
+def test_only_a_type_with_fields_reports_that_it_has_checked(annotation: Any, has_fields: bool) -> None:
+    assert handler(annotation).shape.has_fields == has_fields
+
+
+@pytest.mark.parametrize(
+    ("annotation", "payload", "expected"),
+    [
+        (Ignoring, {"x": 1, "absent": None, "inner": X}, {"x"}),
+        (Page[OpenPlain], {"items": [X, {"a": 1, "y": {"z": 1}}], "z": 1}, {"items[].x", "items[].y"}),
+        (dict[str, OpenKeys], {"k": X}, {"*.x"}),
+        (OpenPlain | B, X, {"x"}),
+        (Collecting, {"k": {"a": 1}}, set()),
+        (Page[dict], {"items": [X]}, set()),
+    ],
+)
+def test_discarded_fields(annotation: Any, payload: Any, expected: set[str]) -> None:
+    declared, discarded = handler(annotation), set()
+    converted = declared.convert(payload)
+    unknown = declared.unknown_fields(payload, converted, discarded=discarded)
+    assert (discarded, unknown) == (expected, declared.unknown_fields(payload, converted))
+
+
+def test_a_do_lists_all_discarded_fields_or_sends_no_header() -> None:
+    def report(*discarded: str) -> dict[str, str]:
+        return Policy(is_strict=True).report(has_fields=True, unknown=(), discarded=set(discarded))
+
+    names = [f"{number:040}" for number in range(25)]  # 1,024 bytes with their 24 commas
+    assert report(*names) == {"assent-fields": "checked", "assent-dropped-fields": ",".join(names)}
+    assert report(*names[1:], names[0] + "0") == report("") == {}
+
+
+@pytest.mark.parametrize("mode", ["decline", "refuse"])
+def test_an_undo_needs_no_field_that_its_action_has_dropped(mode: str) -> None:
+    policy = policy_of({"assent-on-misfit": mode, "assent-ignore-fields": "a,%C3%A9"}, is_undo=True)
+    policy.check("book", ["a", "é"])
+    with pytest.raises(Misfit, match="does not know 'ab':"):
+        policy.check("book", ["a", "ab"])
+
+
+def test_a_participant_warns_about_models_that_it_cannot_check(caplog: pytest.LogCaptureFixture) -> None:
+    class Lenient(Renaming, extra="ignore"): ...
+
+    service = Participant("shop", SQLAlchemy(create_engine("postgresql+psycopg://")), url="http://127.0.0.1:1")
+    types = {"a": Renaming, "b": list[Initialized], "c": A, "d": dict, "e": Lenient, "f": Page[Renaming]}
+    for name, annotation in types.items():
+
+        def handle(db: object, payload: annotation) -> None: ...
+
+        (service.operation if name == "a" else service.action)(name=name)(handle)
+    service._get_service()
+    service._get_service()
+    [warning] = caplog.messages
+    assert "the models of a, b get" in warning
 
 
 def test_a_union_can_select_its_choice_by_op() -> None:

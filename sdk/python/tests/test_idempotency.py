@@ -78,7 +78,7 @@ def test_outcome_of_a_key(client: Client[Session], endpoints: list[str], notes: 
 
     key = f"cart/{uuid.uuid4()} ?&#+%é"
     unknown = client.outcome(key, deadline=120)
-    assert (unknown.state, unknown.transaction) == ("no_record", None)
+    assert (unknown.state, unknown.transaction, unknown.identity) == ("no_record", None, None)
     assert unknown.known_since <= datetime.now(UTC)
     with pytest.raises(ZeroDivisionError):
         client.run(lambda _: 1 / 0, idempotency_key=key)

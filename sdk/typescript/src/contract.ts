@@ -48,7 +48,7 @@ export interface Decoded {
   /** Returns the handler's input. It throws if the schema has rejected the payload, or has itself thrown. */
   input(): unknown;
   misfit?: Misfit;
-  /** Whether the schema would have noticed any further field at the payload's top level. */
+  /** Whether the schema names the fields of its top level, and has lost no field unnoticed. */
   isChecked?: boolean;
 }
 
@@ -84,9 +84,9 @@ export class Contract {
     return this.#shape !== undefined;
   }
 
-  /** Decodes a payload, and looks for unknown fields. */
-  async judge(payload: unknown): Promise<Decoded> {
-    return this.#decoded(payload, await this.#validate(payload));
+  /** Decodes a payload, and looks for unknown fields, except for those with the `ignored` tokens. */
+  async judge(payload: unknown, ignored?: readonly string[]): Promise<Decoded> {
+    return this.#decoded(payload, await this.#validate(payload), ignored);
   }
 
   /** Like `judge`, but `op` only selects the operation, unless the schema names it. An open schema gets it if it can take it. */
@@ -110,9 +110,9 @@ export class Contract {
   }
 
   /** Looks for unknown fields, even in a payload that the schema rejects. */
-  async findUnknown(payload: unknown): Promise<Misfit | undefined> {
+  async findUnknown(payload: unknown, ignored?: readonly string[]): Promise<Misfit | undefined> {
     const result = await this.#validate(payload);
-    return this.#ignorance(this.#shape?.examine(payload, "value" in result ? result.value : undefined).unknown);
+    return this.#ignorance(this.#shape?.examine(payload, "value" in result ? result.value : undefined).unknown, ignored);
   }
 
   /** An error waits for `input`, because a duplicate call needs no payload. */
@@ -125,16 +125,16 @@ export class Contract {
     }
   }
 
-  #decoded(payload: unknown, result: Outcome): Decoded {
-    if ("thrown" in result) return { ...failing(result.thrown), isChecked: this.#shape?.isClosed };
-    if (result.issues) return { ...undecodable(this.#rejection(result.issues)), isChecked: this.#shape?.isClosed };
+  #decoded(payload: unknown, result: Outcome, ignored?: readonly string[]): Decoded {
+    if ("thrown" in result) return { ...failing(result.thrown), isChecked: this.#shape?.hasFields };
+    if (result.issues) return { ...undecodable(this.#rejection(result.issues)), isChecked: this.#shape?.hasFields };
     const findings = this.#shape?.examine(payload, result.value);
-    return { input: () => result.value, misfit: this.#ignorance(findings?.unknown), isChecked: findings?.isChecked };
+    return { input: () => result.value, misfit: this.#ignorance(findings?.unknown, ignored), isChecked: findings?.isChecked };
   }
 
-  #ignorance(paths: Set<string> | undefined): Misfit | undefined {
+  #ignorance(paths: Set<string> | undefined, ignored?: readonly string[]): Misfit | undefined {
     if (!paths?.size) return undefined;
-    const unknown = [...paths].filter((path) => !this.#params.includes(path));
+    const unknown = [...paths].filter((path) => !this.#params.includes(path) && !ignored?.includes(tokenOf(path)));
     if (unknown.length === 0) return undefined;
     const remedy = "deploy a version that does, or open its schema, as with z.looseObject";
     return new Misfit(`invalid payload: ${this.#name} does not know ${quote(unknown)}: ${remedy}`, { unknown });
@@ -160,8 +160,10 @@ function quote(paths: readonly string[]): string {
   return names.join(", ");
 }
 
-/** Returns the fields' paths in the form that headers and `unknown_fields` have. */
-export function tokensOf(paths: readonly string[]): string[] {
+export const tokensOf = (paths: readonly string[]): string[] => [...new Set(paths.map(tokenOf))];
+
+/** Returns a field's path in the form that headers and `unknown_fields` have. */
+function tokenOf(path: string): string {
   const escape = (text: string): string => Buffer.from(text).toString("hex").toUpperCase().replaceAll(/../g, "%$&");
-  return [...new Set(paths.map((path) => path.replaceAll(/[^\w.[\]*-]+/gu, escape).slice(0, MAX_TOKEN_CHARACTERS)))];
+  return path.replaceAll(/[^\w.[\]*-]+/gu, escape).slice(0, MAX_TOKEN_CHARACTERS);
 }

@@ -178,9 +178,16 @@ export function checkName(what: string, name: string): void {
 
 const isSchema = (schema: Schema<unknown> | undefined): boolean => typeof schema?.["~standard"]?.validate === "function";
 
-/** The action's schema judges an undo's fields. The undo's own schema may be narrower, so it only has to decode the payload. */
-export async function decodeUndo({ contract, undoContract }: Contracts, payload: unknown): Promise<Decoded> {
-  if (!undoContract) return contract.judge(payload);
+/**
+ * The action's schema judges an undo's fields, except for the tokens that its do has `dropped`.
+ * The undo's own schema may be narrower, so it only has to decode the payload.
+ */
+export async function decodeUndo(
+  { contract, undoContract }: Contracts,
+  payload: unknown,
+  dropped: readonly string[],
+): Promise<Decoded> {
+  if (!undoContract) return contract.judge(payload, dropped);
   const decoded = await undoContract.decode(payload);
-  return decoded.misfit ? decoded : { ...decoded, misfit: await contract.findUnknown(payload) };
+  return decoded.misfit ? decoded : { ...decoded, misfit: await contract.findUnknown(payload, dropped) };
 }

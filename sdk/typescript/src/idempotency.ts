@@ -18,15 +18,22 @@ export interface KeyOutcome {
   transaction?: Transaction;
   /** The keys of transactions that ended before this may be forgotten. */
   knownSince: Date;
+  /** The caller's identity, unless there is no authentication. The state says nothing about other identities' keys. */
+  identity?: string;
 }
 
 export function lookUpKey(api: Api, scope: Scope, key: string): Promise<KeyOutcome> {
   return api.call(scope, {
     method: "GET",
     path: `/v1/transactions:outcome?idempotency_key=${encodeURIComponent(key)}`,
-    accept: ({ state, transaction, known_since: since }) =>
+    accept: ({ state, transaction, known_since: since, identity }) =>
       typeof state === "string" && typeof since === "string"
-        ? { state, transaction: transaction ? guardOmitted(transaction as Transaction) : undefined, knownSince: new Date(since) }
+        ? {
+            state,
+            transaction: transaction ? guardOmitted(transaction as Transaction) : undefined,
+            knownSince: new Date(since),
+            ...(typeof identity === "string" && identity && { identity }),
+          }
         : undefined,
   });
 }

@@ -11,7 +11,7 @@ export const MOVE_ON = { connection: "close" };
 /** What the coordinator requests for a misfit. */
 export interface Policy {
   onMisfit: "decline" | "refuse" | "drop";
-  /** The tokens of a message's fields that no instance knows. */
+  /** The tokens of a message's fields that no instance knows, or of an undo's fields that its do has dropped. */
   ignored: string[];
 }
 
@@ -43,7 +43,7 @@ export function cannotUndo(error: unknown, { misfit }: Decoded): Answer | undefi
   return misfit && error === misfit ? { status: 500, body: JSON.stringify({ error: misfit.summary }) } : undefined;
 }
 
-/** Adds to the answer of a do, if it has succeeded, what became of the payload's fields. */
+/** Adds to a successful do's answer what became of the payload's fields. An open schema keeps its other fields, so it lists none. */
 export function withFieldHeaders(answer: Answer, { misfit, isChecked }: Decoded, { onMisfit }: Policy): Answer {
   if (answer.status !== 200) return answer;
   const headers: Record<string, string> = {};

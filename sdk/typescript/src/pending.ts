@@ -72,5 +72,5 @@ async function problemOf<Db>(
   if (!action) return `this version lacks the action ${name}`;
   if (when === "after_commit") return (await action.contract.judge(payload)).misfit?.summary;
   if (!action.undo) return `this version lacks the undo of ${name}`;
-  return (await decodeUndo(action, payload)).misfit?.summary;
+  return (await decodeUndo(action, payload, [])).misfit?.summary;
 }

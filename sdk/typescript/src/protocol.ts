@@ -5,7 +5,7 @@ import { Declined, encodeRefusal, Refusal } from "./errors.js";
 import { type Action, type Call, type Contracts, decodeUndo, type ExternalDefinition, type Handlers } from "./handlers.js";
 import { timeOf } from "./ids.js";
 import { isObject, members, parse, split, stringify } from "./json.js";
-import { cannotUndo, decline, inputOf, MOVE_ON, policyOf, withFieldHeaders } from "./misfits.js";
+import { cannotUndo, decline, inputOf, MOVE_ON, type Policy, policyOf, withFieldHeaders } from "./misfits.js";
 import { inside } from "./nesting.js";
 import { type Answer, HttpError, type IncomingCall } from "./routes.js";
 import type { RunningCalls } from "./running.js";
@@ -134,7 +134,7 @@ async function serveAction<Db>(
     throw new HttpError(400, `Idempotency-Key is not transaction/branch/${phase}`);
 
   const policy = policyOf(call);
-  const decoded = await decodeAction(action, phase, payload);
+  const decoded = await decodeAction(action, phase, payload, policy);
   const declined = decline(policy, [decoded]);
   if (declined) return declined;
   if (phase === "validate") return validateAction(action, decoded);
@@ -182,8 +182,8 @@ async function serveAction<Db>(
   return (answer.status === 500 && cannotUndo(failure, decoded)) || answer;
 }
 
-function decodeAction(action: Contracts, phase: string, payload: unknown): Promise<Decoded> {
-  if (phase === "undo") return decodeUndo(action, payload);
+function decodeAction(action: Contracts, phase: string, payload: unknown, { ignored }: Policy): Promise<Decoded> {
+  if (phase === "undo") return decodeUndo(action, payload, ignored);
   return phase === "do" ? action.contract.judge(payload) : action.contract.decode(payload);
 }
 

@@ -7,6 +7,12 @@ import { isObject } from "./json.js";
 
 type JsonSchema = Record<string, unknown>;
 
+/** A keyword of our own. It marks a schema whose output may not have its input's structure, as after a transform. */
+const RESHAPES = "x-assent-reshapes";
+
+/** Zod's types that accept no JSON object or array. Its JSON Schema may give them no `type`, as if they accepted anything. */
+const ZOD_SCALARS = new Set(["undefined", "void", "never", "literal", "nan", "bigint", "symbol", "date", "map", "set"]);
+
 /** The part of Standard JSON Schema that the SDK uses. */
 interface Converter {
   vendor?: string;
@@ -25,13 +31,15 @@ interface Level {
   tag?: { name: string; levels: Map<unknown, Level | null> };
   /** The elements of an array. The last one repeats. */
   items?: (Level | null)[];
+  /** Whether some alternative's output may not have the value's structure. */
+  reshapes: boolean;
 }
 
 /** The result of a walk. */
 export interface Findings {
   /** The paths of the fields that the validator drops, such as `lines[].note`. */
   unknown: Set<string>;
-  /** Whether the schema is closed at its top level, and no field of the payload is in doubt. */
+  /** Whether the schema names the fields of its top level, and no field of the payload is in doubt. */
   isChecked: boolean;
 }
 
@@ -45,8 +53,6 @@ export class Shape {
   /** Whether an object that states no policy drops other fields. Valibot and ArkType describe one that keeps them alike. */
   readonly #alwaysDrops: boolean;
   readonly #forbidsOthers: boolean;
-  /** Whether the output is known to have the payload's structure. */
-  #mirrors: boolean;
 
   /** Returns undefined if the validator has no JSON Schema. */
   static of(standard: object): Shape | undefined {
@@ -58,10 +64,10 @@ export class Shape {
   }
 
   private constructor({ vendor = "", jsonSchema }: Converter) {
-    this.#mirrors = this.#alwaysDrops = vendor === "zod";
+    this.#alwaysDrops = vendor === "zod";
     // A field that JSON Schema cannot express, such as a date, must not hide the fields beside it.
     const options: Record<string, object> = {
-      zod: { unrepresentable: "any", override: this.#noteZodType },
+      zod: { unrepresentable: "any", override: describeZodType },
       valibot: { errorMode: "ignore" },
       arktype: { fallback: ({ base }: { base: unknown }) => base },
     };
@@ -70,37 +76,35 @@ export class Shape {
     this.#root = new Compiler(document).level([document]);
   }
 
-  readonly #noteZodType = ({ zodSchema, jsonSchema }: { zodSchema: ZodType; jsonSchema: JsonSchema }): void => {
-    const { type, in: first } = zodSchema["_zod"].def;
-    if (type !== "pipe" && type !== "catch") return;
-    if (!isScalar(jsonSchema)) this.#mirrors = false;
-    // Zod describes `preprocess` by the schema that follows it, although its function may read any field.
-    if (first?.["_zod"].def.type === "transform") for (const keyword of Object.keys(jsonSchema)) delete jsonSchema[keyword];
-  };
-
   /** Whether the payload's top level has a field with this name. */
   names(name: string): boolean {
     return this.#root?.fields?.has(name) ?? false;
   }
 
   /** Whether the payload's top level has only named fields. */
-  get isClosed(): boolean {
+  get #isClosed(): boolean {
     return this.#root !== null && this.#root.rest === undefined;
+  }
+
+  /** Whether the schema names the fields of the payload's top level, even if it accepts others too. */
+  get hasFields(): boolean {
+    return this.#isClosed || Boolean(this.#root?.fields?.size);
   }
 
   /** Whether the handler certainly cannot get an unnamed field at the payload's top level. */
   get dropsOrForbidsOthers(): boolean {
-    return this.isClosed && (this.#alwaysDrops || this.#forbidsOthers);
+    return this.#isClosed && (this.#alwaysDrops || this.#forbidsOthers);
   }
 
   /** Walks a payload. `output` is the validator's, or undefined if it has rejected the payload. */
   examine(payload: unknown, output: unknown): Findings {
-    const findings = { unknown: new Set<string>(), isChecked: this.isClosed };
+    const findings = { unknown: new Set<string>(), isChecked: this.hasFields };
     if (this.#root && !isPlain(this.#root, payload)) this.#walk(this.#root, payload, output, "", findings);
     return findings;
   }
 
   #walk(level: Level, value: unknown, output: unknown, path: string, findings: Findings): void {
+    if (level.reshapes) output = undefined;
     if (Array.isArray(value)) {
       const { items } = level;
       if (!items) return;
@@ -120,8 +124,8 @@ export class Shape {
       const inner = field === undefined ? rest : field;
       if (inner === undefined) {
         if (this.#alwaysDrops || lacksOnlyUnnamed(output, value, fields, name)) findings.unknown.add(join(path, name));
-        else findings.isChecked = false;
-      } else if (this.#mirrors && contested?.has(name) && isObject(output) && !Object.hasOwn(output, name)) {
+        else if (!isObject(output) || !Object.hasOwn(output, name)) findings.isChecked = false;
+      } else if (this.#alwaysDrops && contested?.has(name) && isObject(output) && !Object.hasOwn(output, name)) {
         findings.unknown.add(join(path, name));
       } else if (inner) {
         const result = (output as JsonSchema | undefined)?.[name];
@@ -148,6 +152,16 @@ export class Shape {
     }
     return path;
   }
+}
+
+/** Corrects the JSON Schema of one of zod's types. */
+function describeZodType({ zodSchema, jsonSchema }: { zodSchema: ZodType; jsonSchema: JsonSchema }): void {
+  const { type, in: first } = zodSchema["_zod"].def;
+  if (ZOD_SCALARS.has(type)) jsonSchema.type ??= "null";
+  if (type !== "pipe" && type !== "catch") return;
+  if (!isScalar(jsonSchema)) jsonSchema[RESHAPES] = true;
+  // Zod describes `preprocess` by the schema that follows it, although its function may read any field.
+  if (first?.["_zod"].def.type === "transform") for (const keyword of Object.keys(jsonSchema)) delete jsonSchema[keyword];
 }
 
 /** Returns whether a value has only fields that its schema is sure to keep. Most have, and this is ten times as fast as a walk. */
@@ -228,10 +242,11 @@ class Compiler {
     const arrays = [...all].filter((schema) => mayBe(schema, "array"));
     if (objects.length + arrays.length === 0) return null;
     const numbers = [...objects, ...arrays].map((schema) => this.#numberOf(schema));
-    const key = numbers.toSorted((a, b) => a - b).join();
+    const reshapes = [...all].some((schema) => RESHAPES in schema);
+    const key = [reshapes, ...numbers.toSorted((a, b) => a - b)].join();
     const known = this.#levels.get(key);
     if (known) return known;
-    const level: Level = { fields: undefined, contested: undefined, rest: undefined, tag: undefined, items: undefined };
+    const level: Level = { fields: undefined, contested: undefined, rest: undefined, tag: undefined, items: undefined, reshapes };
     this.#levels.set(key, level);
     if (objects.length > 0) this.#addFields(level, objects);
     if (arrays.length > 0) level.items = this.#items(arrays);

@@ -100,6 +100,18 @@ test("checkPending reads all pages, and skips a transaction that has ended", asy
   assert.deepEqual(await define("shop", node.url).checkPending(), ["open/1: this version lacks the action mail"]);
 });
 
+test("the outcome of a key names the caller's identity", async (t) => {
+  const outcome = { state: "no_record", known_since: "2026-01-01T00:00:00Z", identity: "shop" };
+  const node = await listen((_request, response) =>
+    response.writeHead(200, { "assent-cluster": "test" }).end(JSON.stringify(outcome)),
+  );
+  const assent = new Assent({ endpoints: node.url });
+  t.after(() => assent.close());
+  t.after(node.close);
+  assert.equal((await assent.outcome("order/1")).identity, "shop");
+  assert.equal((await shop.assent.outcome("order/1")).identity, undefined);
+});
+
 /** Each serves a participant, and returns its URL. */
 const SERVERS = {
   async "node:http"(t, service) {

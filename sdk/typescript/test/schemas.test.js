@@ -4,6 +4,7 @@ import { test } from "node:test";
 import { z } from "zod";
 import * as mini from "zod/mini";
 import { Contract, tokensOf } from "../dist/contract.js";
+import { decodeUndo } from "../dist/handlers.js";
 
 const a = z.object({ a: z.int() });
 const b = z.object({ b: z.int() });
@@ -11,6 +12,10 @@ const card = z.object({ kind: z.literal("card"), a: z.int() });
 const gift = z.object({ kind: z.enum(["gift", "voucher"]), a: z.int(), b: z.int() });
 const tree = z.lazy(() => z.object({ children: z.array(tree) }));
 const ambiguous = z.lazy(() => z.union([z.object({ next: ambiguous.optional() }), b.extend({ next: ambiguous.optional() })]));
+const either = z.union([a, a.extend(b.shape)]);
+const wider = z.union([a.extend(b.shape), a]);
+const shared = wider.meta({ id: "shared" });
+const empty = () => ({ u: {} });
 const nest = (depth, value) => (depth === 0 ? value : { next: nest(depth - 1, value) });
 const sum = (value) => ({ sum: Object.values(value).reduce((total, n) => total + n) });
 const rename = ({ old, ...rest }) => ({ a: old, ...rest });
@@ -44,6 +49,35 @@ const CASES = {
   "a union whose wider option wins": [z.union([a.extend(b.shape), a]), { a: 1, b: 1 }, []],
   "a union with an open option": [z.union([z.looseObject(b.shape), a]), { b: 1, x: 1 }, []],
   "a union with a transform": [z.union([a.extend(b.shape).transform(sum), a]), { a: 1, b: 1, x: 1 }, ["x"]],
+  "a union beside a transform": [
+    z.object({ u: either, l: z.array(z.int()).transform((list) => list.toSorted()) }),
+    { u: { a: 1, b: 1 }, l: [] },
+    ["u.b"],
+  ],
+  "a union below a transform": [z.object({ u: wider }).transform(empty).optional(), { u: { a: 1, b: 1 } }, []],
+  "a union below a transform in an intersection": [
+    z.object({ u: wider }).transform(empty).and(b),
+    { u: { a: 1, b: 1 }, b: 1 },
+    [],
+  ],
+  "a union below a transform in a variant": [
+    z.discriminatedUnion("kind", [card.extend({ u: wider }), gift]).transform(empty),
+    { kind: "card", a: 1, u: { a: 1, b: 1 } },
+    [],
+  ],
+  "a union in a rearranged list": [z.array(wider).transform((list) => list.toReversed()), [{ a: 1, b: 1 }, { a: 1 }], []],
+  "a shared union with and without a transform": [
+    z.object({ plain: shared, summed: shared.transform(sum) }),
+    { plain: { a: 1, b: "text" }, summed: { a: 1, b: 1 } },
+    ["plain.b"],
+  ],
+  "a union with undefined": [z.object({ n: a.or(z.undefined()) }), { n: { a: 1, x: 1 } }, ["n.x"]],
+  "a union with other values that JSON lacks": [
+    z.union([z.date().optional(), z.bigint(), z.void(), z.nan(), z.never(), z.literal(undefined), a]),
+    { a: 1, x: 1 },
+    ["x"],
+  ],
+  "a union with a custom type": [z.union([z.custom(Boolean), a]), { a: 1, x: 1 }, []],
   "a deep recursive union": [ambiguous, nest(100, {}), []],
   "a field of another variant": [z.discriminatedUnion("kind", [card, gift]).transform(sum), { kind: "card", a: 1, b: 1 }, ["b"]],
   "a field of its own variant": [z.discriminatedUnion("kind", [card, gift]), { kind: "voucher", a: 1, b: 1 }, []],
@@ -80,12 +114,23 @@ test("a field that only the locks use is known", async () => {
   assert.deepEqual(misfit.unknown, ["x"]);
 });
 
-test("fields count as checked only if none can have passed unnoticed", async () => {
+test("fields count as checked if the schema names fields, and none is in doubt", async () => {
   const isChecked = async (schema, payload) => Boolean((await new Contract("bill", schema).judge(payload)).isChecked);
   const keeping = foreign((value) => value);
-  for (const schema of [a, z.strictObject(a.shape), keeping]) assert.equal(await isChecked(schema, { a: 1 }), true);
-  for (const schema of [z.any(), a.loose(), keeping, z.preprocess((value) => value, a), mini.object({})])
+  for (const schema of [a, z.strictObject(a.shape), a.loose(), keeping])
+    assert.equal(await isChecked(schema, { a: 1, x: 1 }), true);
+  for (const schema of [z.any(), z.record(z.string(), z.int()), foreign(sum), z.preprocess((value) => value, a), mini.object({})])
     assert.equal(await isChecked(schema, { a: 1, x: 1 }), false);
+});
+
+test("an undo needs no field that its action has dropped", async () => {
+  const contract = new Contract("bill", z.object({ n: a, l: z.array(a), list: a }));
+  const payload = { n: { a: 1, x: 1 }, l: [{ a: 1, x: 1 }], list: { a: 1, x: 1 }, é: 1 };
+  for (const undoContract of [undefined, new Contract("the undo of bill", z.any())]) {
+    const unknown = async (...dropped) => (await decodeUndo({ contract, undoContract }, payload, dropped)).misfit?.unknown;
+    assert.deepEqual(await unknown("n.x", "l[].x", "%C3%A9"), ["list.x"]);
+    assert.equal(await unknown("n.x", "l[].x", "list.x", "%C3%A9"), undefined);
+  }
 });
 
 test("op reaches only the schemas that name it, or that can keep it", async () => {

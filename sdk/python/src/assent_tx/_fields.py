@@ -6,6 +6,8 @@ the values that are there, so the lines of an order cost one set operation and n
 If in doubt, a field is known. So a place is open if the user's code gets its raw value, as a before validator does, and
 a union knows the fields of every choice that may have taken the value. The converted payload usually shows which did.
 
+A type with `extra="ignore"` has no unknown fields. It *discards* other members, which the search can also collect.
+
 Pydantic's own `extra="forbid"` cannot do this job. It would override the types that state a policy, reject a null and
 a computed field, and change which choice a union takes.
 
@@ -45,10 +47,12 @@ class _Choice:
         self.is_raw = is_raw or node["type"] == "any"
         self.takes_array = self.is_raw or node["type"] in _ARRAYS
         self.takes_object = self.is_raw or node["type"] not in _ARRAYS
-        has_fields = node["type"] in _OBJECTS and not is_raw
+        self.has_fields = has_fields = node["type"] in _OBJECTS and not is_raw
         config = (owner or node).get("config", {})
         policy = config.get("extra_fields_behavior")
         self.is_open = not has_fields or policy in ("ignore", "allow") or node.get("extra_behavior") == "allow"
+        self.discards = has_fields and policy == "ignore" and node.get("extra_behavior") != "allow"
+        self.hides_fields = node["type"] in _OBJECTS and is_raw and policy is None
         self.others: Schema = _ANY if self.is_raw else node.get("values_schema") or node.get("extras_schema") or _ANY
         self.members: dict[str, tuple[str, Schema]] = {}  # the attribute and the schema, by the name in JSON
         self.computed: set[str] = set()  # a sender with the same type includes them, and they are not lost
@@ -103,6 +107,22 @@ def _is_pydantics(validator: Schema) -> bool:
     return str(getattr(getattr(function, "func", function), "__module__", "")).startswith("pydantic.")
 
 
+def _is_plain_ninja(validator: Schema) -> bool:
+    """Whether a validator is that of a `ninja.Schema` without resolvers, which could read any member."""
+    function = validator["function"]["function"]
+    if getattr(function, "__module__", None) != "ninja.schema":
+        return False
+    return not any(name.startswith("resolve_") for name in dir(function.__self__))
+
+
+def _has_raw_init(node: Schema) -> bool:
+    """Whether a model's `__init__` may read any member. That of SQLModel only validates them, except in a table."""
+    if not node.get("custom_init"):
+        return False
+    cls = node["cls"]
+    return getattr(cls.__init__, "__module__", None) != "sqlmodel.main" or bool(cls.model_config.get("table"))
+
+
 class _Shapes:
     """Keeps one shape for each set of choices, so that a recursive schema has finitely many."""
 
@@ -127,10 +147,13 @@ class _Shapes:
         """Look through references, validators and unions. A scalar yields nothing."""
         node = node[0] if isinstance(node, tuple) else node  # a choice with a label
         kind = node["type"]
+        if kind == "function-wrap" and _is_plain_ninja(node):
+            yield from self._unwrap(node["schema"], owner, is_raw, is_altered)
+            return
         if kind in ("model", "dataclass") and not node.get("root_model"):
             owner = node
         is_raw |= kind in RAW_VALIDATORS and not _is_pydantics(node)
-        is_raw |= bool(node.get("custom_init")) or callable(node.get("discriminator"))
+        is_raw |= _has_raw_init(node) or callable(node.get("discriminator"))
         is_raw |= node.get("on_error", "raise") != "raise"  # the type says that it may discard the value
         is_altered |= kind in ("function-after", "function-wrap", "chain") or bool(node.get("post_init"))
         if kind in _OBJECTS or kind in _ARRAYS or "values_schema" in node:
@@ -155,6 +178,7 @@ class Shape:
         self._objects = [choice for choice in choices if choice.takes_object]
         self._arrays = [choice for choice in choices if choice.takes_array]
         self._is_open = any(choice.is_open for choice in self._objects)
+        self._keeps_others = any(choice.is_open and not choice.discards for choice in self._objects)
         self._names = {name for choice in self._objects for name in (*choice.members, *choice.computed)}
         self._is_altered = any(choice.is_altered for choice in choices)
         self._can_drop = any(not choice.is_raw for choice in choices)
@@ -163,27 +187,40 @@ class Shape:
         self._by_class = classes if len(classes) == len(choices) else {}
 
     @cached_property
-    def is_closed(self) -> bool:
-        """Whether the payload itself, or each element of an array, can have unknown fields."""
-        top = self._elements[-1] if self._arrays and not self._objects else self
-        return bool(top._objects) and not top._is_open
+    def _top(self) -> list[_Choice]:
+        """The ways to read the payload itself, or each of its elements if it is an array."""
+        return (self._elements[-1] if self._arrays and not self._objects else self)._objects
+
+    @cached_property
+    def has_fields(self) -> bool:
+        """Whether the top level is an object with named fields, open or not."""
+        return bool(self._top) and all(choice.has_fields for choice in self._top)
+
+    @property
+    def hides_fields(self) -> bool:
+        """Whether the top level is a model that looks closed, but cannot be checked because it gets the raw value."""
+        return any(choice.hides_fields for choice in self._top)
 
     def reads(self, name: str) -> bool:
         """Whether every choice has a field that takes this member."""
         return bool(self._objects) and all(name in choice.members for choice in self._objects)
 
-    def unknown_fields(self, payload: Any, converted: Any = UNCONVERTED) -> list[str]:
-        """Return the sorted paths of a payload's unknown fields. The payload need not be valid."""
+    def unknown_fields(self, payload: Any, converted: Any, discarded: set[str] | None = None) -> list[str]:
+        """Return the sorted paths of a payload's unknown fields. The payload need not be valid.
+
+        The paths of the members that open types discard are added to `discarded`.
+        """
         found: set[str] = set()
         places: list[_Place] = [(self, "", [payload], [converted] if self._reaches_union else None)]
         while places:
             shape, path, values, results = places.pop()
             results = results and _without_roots(results)
             if len(shape._choices) == 1:
-                shape._visit(path, values, results, found, places)
+                shape._visit(path, values, results, discarded if shape._is_open else found, places)
                 continue
             for choices, (alike, converted_alike) in shape._by_choice(values, results).items():
-                self._shapes.among(choices)._visit(path, alike, converted_alike, found, places)
+                chosen = self._shapes.among(choices)
+                chosen._visit(path, alike, converted_alike, discarded if chosen._is_open else found, places)
         return sorted(found)
 
     def without_keys(self, location: Sequence[str | int], payload: Any) -> Iterator[str]:
@@ -249,9 +286,9 @@ class Shape:
         return groups
 
     def _visit(
-        self, path: str, values: _Values, results: _Values | None, found: set[str], places: list[_Place]
+        self, path: str, values: _Values, results: _Values | None, found: set[str] | None, places: list[_Place]
     ) -> None:
-        """Add the unknown fields of the values to `found`, and the places within the values to `places`."""
+        """Add the members that the values lose to `found`, and the places within the values to `places`."""
         results = None if self._is_altered else results
         if self._objects:
             self._visit_objects(f"{path}." if path else "", *_only(dict, values, results), found, places)
@@ -259,11 +296,11 @@ class Shape:
             self._visit_arrays(f"{path}[]", *_only(list, values, results), places)
 
     def _visit_objects(
-        self, prefix: str, objects: _Values, results: _Values | None, found: set[str], places: list[_Place]
+        self, prefix: str, objects: _Values, results: _Values | None, found: set[str] | None, places: list[_Place]
     ) -> None:
         if not objects:
             return
-        if not self._is_open and not all(map(self._names.issuperset, objects)):
+        if found is not None and not self._keeps_others and not all(map(self._names.issuperset, objects)):
             members = chain.from_iterable(each.items() for each in objects)
             found.update(prefix + name for name, value in members if value is not None and name not in self._names)
         for name, attribute, shape in self._nested:

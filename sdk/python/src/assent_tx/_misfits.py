@@ -1,7 +1,7 @@
 """What a participant does with a payload that does not fit its handler. See docs/reference/participant-protocol.md."""
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from . import _json
@@ -9,6 +9,7 @@ from ._errors import Refusal
 from ._web import Response
 
 _MAX_NAMED, _MAX_LISTED, _MAX_TOKEN_LENGTH = 5, 100, 120
+_MAX_DISCARDED_BYTES = 1024
 _ESCAPED = re.compile(rb"[^A-Za-z0-9_.\[\]*-]")
 
 
@@ -34,28 +35,38 @@ class Policy:
     is_strict: bool = False
     """Whether an unknown field keeps the handler from running."""
     ignored: frozenset[str] = frozenset()
-    """The tokens of fields that no instance knows."""
+    """The tokens of a message's fields that no instance knows."""
+    dropped_by_do: frozenset[str] = frozenset()
+    """The tokens of an undo's fields that its do has dropped."""
 
     def check(self, handler: str, unknown: Sequence[str]) -> None:
         """Raise Misfit unless the handler may run without these fields."""
+        if self.dropped_by_do:
+            unknown = [path for path in unknown if _token(path) not in self.dropped_by_do]
         if unknown and self.is_strict and any(_token(path) not in self.ignored for path in unknown):
             raise unknown_fields(handler, unknown)
 
-    def report(self, *, is_closed: bool, dropped: Sequence[str]) -> dict[str, str]:
+    def report(self, *, has_fields: bool, unknown: Sequence[str], discarded: Collection[str] | None) -> dict[str, str]:
         """Return the headers of the successful response to a do."""
-        headers = {"assent-fields": "checked"} if self.is_strict and is_closed else {}
-        if dropped:
-            headers["assent-dropped-fields"] = ",".join(_tokens(dropped)[:_MAX_NAMED])
+        headers = {"assent-fields": "checked"} if self.is_strict and has_fields else {}
+        if unknown:
+            headers["assent-dropped-fields"] = ",".join(_tokens(unknown)[:_MAX_NAMED])
+        elif discarded and headers:
+            listed = ",".join(_tokens(discarded))
+            if len(listed) > _MAX_DISCARDED_BYTES or "" in discarded:  # an empty name has no token
+                return {}  # with an incomplete list, the undo could wait for a field that its do has dropped
+            headers["assent-dropped-fields"] = listed
         return headers
 
 
 _POLICIES = {"decline": Policy(declines=True, is_strict=True), "refuse": Policy(is_strict=True), None: Policy()}
 
 
-def policy_of(headers: Mapping[str, str]) -> Policy:
+def policy_of(headers: Mapping[str, str], *, is_undo: bool = False) -> Policy:
     policy = _POLICIES.get(headers.get("assent-on-misfit"), _POLICIES[None])
-    if policy.declines and (ignored := headers.get("assent-ignore-fields")):
-        return replace(policy, ignored=frozenset(ignored.replace(",", " ").split()))
+    if (is_undo or policy.declines) and (listed := headers.get("assent-ignore-fields")):
+        tokens = frozenset(listed.replace(",", " ").split())
+        return replace(policy, dropped_by_do=tokens) if is_undo else replace(policy, ignored=tokens)
     return policy
 
 
