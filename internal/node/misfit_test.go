@@ -28,6 +28,7 @@ type billing struct {
 }
 
 // A billingVersion knows the fields of its name, one for each letter. With a "?", it predates the rules for misfits.
+// With a "*", it drops other fields on purpose. With a "!", its responses are lost.
 type billingVersion struct {
 	*billing
 	name string
@@ -52,20 +53,22 @@ func (v billingVersion) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	declined := slices.DeleteFunc(slices.Clone(unknown), func(f string) bool { return strings.Contains(r.Header.Get(rm.IgnoreFieldsHeader), f) })
 	mode, response := r.Header.Get(rm.OnMisfitHeader), "ran"
 	switch {
+	case strings.HasSuffix(v.name, "!"):
+		w.WriteHeader(http.StatusBadGateway)
 	case strings.HasSuffix(v.name, "?"):
 		fmt.Fprint(w, success)
-	case mode == rm.Decline && len(declined) > 0:
-		response = "declined"
-		w.WriteHeader(http.StatusMisdirectedRequest)
-		fmt.Fprintf(w, `{"unknown_fields":["%s"]}`, strings.Join(declined, `","`))
-	case mode == rm.Refuse && len(unknown) > 0:
-		response = "refused"
-		w.WriteHeader(map[string]int{"prepare": 200, "do": 422, "undo": 500}[phase])
-		fmt.Fprintf(w, `{"vote":"no","code":"UNKNOWN_FIELD","error":"it does not know %s"}`, unknown[0])
-	default:
+	case len(declined) == 0 || mode == "" || strings.HasSuffix(v.name, "*"):
 		w.Header().Set(rm.FieldsHeader, rm.FieldsChecked)
 		w.Header().Set(rm.DroppedFieldsHeader, strings.Join(unknown, ","))
 		fmt.Fprint(w, success)
+	case mode == rm.Decline:
+		response = "declined"
+		w.WriteHeader(http.StatusMisdirectedRequest)
+		fmt.Fprintf(w, `{"error":"it does not know %s","unknown_fields":["%s"]}`, declined[0], strings.Join(declined, `","`))
+	default:
+		response = "refused"
+		w.WriteHeader(map[string]int{"prepare": 200, "do": 422, "undo": 500}[phase])
+		fmt.Fprintf(w, `{"vote":"no","code":"UNKNOWN_FIELD","error":"it does not know %s"}`, declined[0])
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -188,19 +191,35 @@ func TestUndoWaitsOnlyForAFieldThatItsActionHasKept(t *testing.T) {
 	chargeAndRollBack := func(from, to string) string {
 		replace(from)
 		id := b.post(":begin", "").ID
-		b.post("/"+id+"/operations", `{"step":1,`+operations(billed("charge", "ab")+`,"when":"now"`)+`}`)
+		b.post("/"+id+"/operations", `{"step":1,`+operations(billed("charge", "abx")+`,"when":"now"`)+`}`)
 		replace(to)
 		b.post("/"+id+"/rollback", "")
 		return id
 	}
 	b.reaches(chargeAndRollBack("a?", "a"), "aborted CLIENT_ROLLBACK: undone")
 
-	id := chargeAndRollBack("ab", "a")
-	b.await("true", func() any {
-		return strings.Contains(ask[rest.Transaction](b.agency, "GET /v1/transactions/"+id, "").Branches[0].LastError, "does not know b")
-	})
+	id := chargeAndRollBack("ab*", "a")
+	b.awaitError(id, "does not know b")
 	replace("ab")
 	b.reaches(id, "aborted CLIENT_ROLLBACK: undone")
+}
+
+func (b *billing) awaitError(id, text string) {
+	b.Helper()
+	b.await("true", func() any {
+		return strings.Contains(ask[rest.Transaction](b.agency, "GET /v1/transactions/"+id, "").Branches[0].LastError, text)
+	})
+}
+
+func TestChargeWithALostResponseWaitsForAVersionThatKnowsItsFields(t *testing.T) {
+	b := &billing{agency: newAgency(t)}
+	replace := b.deploy("only", "ab!")
+	id := b.submit(billed("charge", "ab"))
+	b.awaitError(id, "status 502")
+	replace("a")
+	b.awaitError(id, "does not know b")
+	replace("ab")
+	b.reaches(id, "committed: done")
 }
 
 func TestDefaultTimeoutAllowsForSlowActions(t *testing.T) {

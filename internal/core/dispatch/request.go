@@ -49,7 +49,11 @@ type Request struct {
 	AfterCommit bool   // do and validate only: the action runs after the commit
 	Action      string // actions only: the action's name; its payload is the only element of Operations
 	Result      []byte // undo only: the JSON value that do returned; nil if none or unknown
-	Checked     bool   // undo only: the do has dropped no field, so the undo must drop none either
+	Checked     bool   // undo only: the do has dropped no field except those in Dropped, so the undo must not either
+	Dropped     string
+	// Unrecorded, in a do or an undo, means that the action has an undo but no tombstone. MayHaveRun means that an
+	// earlier attempt may have reached the service.
+	Unrecorded, MayHaveRun bool
 
 	// OriginalToken is the token that a message had before a restore. CommittedIn is the incarnation of the cluster
 	// that had committed the message's transaction when the backup was taken. Either field may be zero. Republish asks

@@ -29,6 +29,8 @@ func TestUndoIsCheckedOnlyIfItsActionWas(t *testing.T) {
 				}
 				if call := p.calls[fmt.Sprint(testID(1), "/0")]; call.Phase != PhaseUndo || call.Checked != c.want {
 					t.Errorf("the call is a %s with Checked %v", call.Phase, call.Checked)
+				} else if (call.Dropped == "note") != (c.name == "checked") {
+					t.Errorf("the undo may ignore %q", call.Dropped)
 				}
 			})
 		}

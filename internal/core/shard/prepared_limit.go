@@ -41,20 +41,33 @@ func (s *Shard) preparedAllowanceUs(service, action string) int64 {
 	return min(s.cfg.Actions.ActionTimeoutUs(service, action), MaxAllowanceUs)
 }
 
-// adjustPreparedLimit makes the limit allow for each action that may have reached its service, because an abort would
-// now cost an undo. An action whose service is down adds nothing. It reports whether the limit has changed.
-func (s *Shard) adjustPreparedLimit(r *run) bool {
-	var allowanceUs int64
+// allowanceDueUs returns what the limit must allow for the actions that may have reached their service, because an
+// abort would now cost an undo. An action whose service is down adds nothing.
+func (s *Shard) allowanceDueUs(r *run) (us int64) {
 	for i := range r.branches {
 		b, rec := &r.branches[i], &r.t.Branches[i]
 		if a := rec.Action; a != nil && a.Kind == txn.Undoable && (b.calling || b.maybeReached || a.Progress == txn.Done) {
-			allowanceUs += s.preparedAllowanceUs(rec.Service, a.Name)
+			us += s.preparedAllowanceUs(rec.Service, a.Name)
 		}
 	}
-	changeUs := min(allowanceUs, MaxAllowanceUs) - r.preparedAllowanceUs
+	return min(us, MaxAllowanceUs)
+}
+
+// adjustPreparedLimit reports whether the limit has changed.
+func (s *Shard) adjustPreparedLimit(r *run) bool {
+	changeUs := s.allowanceDueUs(r) - r.preparedAllowanceUs
 	r.preparedAllowanceUs += changeUs
 	r.preparedDeadlineUs += changeUs
 	return changeUs != 0
+}
+
+// callDeadlineUs returns when a transaction would abort during one of its calls. The limit counts only for an action that
+// extends it. Such an action may wait long for a slot, and should not start once it cannot end in time.
+func (s *Shard) callDeadlineUs(r *run, c *Call) int64 {
+	if r.preparedDeadlineUs == 0 || !c.Unrecorded || s.preparedAllowanceUs(c.Service, c.Action) == 0 {
+		return r.deadlineUs
+	}
+	return min(r.deadlineUs, r.preparedDeadlineUs-r.preparedAllowanceUs+s.allowanceDueUs(r))
 }
 
 // revokeAllowance is called when an action's call has not reached its service. That call may have extended the limit.

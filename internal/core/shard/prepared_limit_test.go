@@ -35,6 +35,11 @@ func TestRunningActionExtendsThePreparedTime(t *testing.T) {
 		p.lacks("ABORT")
 		p.do("answer t1 1 unreached; after 0").shows("PREPARED_TOO_LONG")
 	})
+	t.Run("which the action's call must keep to", func(t *testing.T) {
+		if left := newPlay(t, withSlowActions()).do(charging).calls[testID(1).String()+"/1"].TimeLeftUs; left != 40_000_000 {
+			t.Errorf("the call has %d µs", left)
+		}
+	})
 	t.Run("not a hard limit", func(t *testing.T) {
 		cfg := withSlowActions()
 		cfg.HardMaxPrepared = true

@@ -399,6 +399,7 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) {
 		ev.Undelivered, ev.TimedOut = arg(2) == "unreached", d.HasArg("timeout")
 		ev.Definite, ev.Resent, ev.Unusable, ev.Retryable = d.HasArg("definite"), d.HasArg("resent"), d.HasArg("unusable"), d.HasArg("retryable")
 		ev.StillOpen, ev.Unreachable, ev.Checked = d.HasArg("open"), arg(2) == "down", d.HasArg("checked")
+		ev.Dropped = "note"
 		if d.HasArg("code") {
 			ev.Code = "sold_out"
 		}

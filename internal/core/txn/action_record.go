@@ -288,7 +288,7 @@ func AppendActed(dst []byte, c *Acted) []byte {
 		dst = bin(dst, c.Masked)
 	}
 	if c.Checked {
-		dst = appendTail(dst, start, tail{{tagActedChecked, nil}})
+		dst = appendTail(dst, start, tail{{tagActedChecked, str(nil, c.Dropped)}})
 	}
 	return dst
 }
@@ -298,7 +298,7 @@ func (r *reader) acted(k kind) *Acted {
 	if k == kindActedMasked {
 		c.Masked = r.result()
 	}
-	r.field(tagActedChecked, func() { c.Checked = true })
+	r.field(tagActedChecked, func() { c.Checked, c.Dropped = true, r.string() })
 	return c
 }
 
@@ -324,7 +324,7 @@ func appendActed(dst []byte, b *Branch, level uint32, shared *sharedPayloads) []
 		dst = shared.bin(dst, b.Action.Masked)
 	}
 	if level >= LevelCheckedFields {
-		dst = flag(dst, b.Action.Checked)
+		dst = str(flag(dst, b.Action.Checked), b.Action.Dropped)
 	}
 	return dst
 }
@@ -345,5 +345,7 @@ func (r *reader) actedBranch(version byte, i int, b *Branch) {
 	if version >= snapshotVersion10 {
 		b.Action.Masked = r.result()
 	}
-	b.Action.Checked = version >= snapshotVersion22 && r.bool()
+	if version >= snapshotVersion22 {
+		b.Action.Checked, b.Action.Dropped = r.bool(), r.string()
+	}
 }

@@ -211,7 +211,8 @@ func TestActionCacheSharesOnlyEqualActions(t *testing.T) {
 		}
 		first, second := m.withoutResult(&plain), m.withoutResult(&other)
 		name := reflect.TypeFor[Action]().Field(i).Name
-		if other.Result, other.Masked = nil, nil; !reflect.DeepEqual(*second, other) || (first == second) != (name == "Result" || name == "Masked") || plain.Result == nil {
+		other.Result, other.Masked, other.Dropped = nil, nil, ""
+		if !reflect.DeepEqual(*second, other) || (first == second) != (name == "Result" || name == "Masked" || name == "Dropped") || plain.Result == nil {
 			t.Errorf("%s: %+v after %+v", name, second, first)
 		}
 	}

@@ -26,7 +26,8 @@ func previewFreeKey(ctx context.Context, v *pageRequest) (view, error) {
 		Warning: "If some of the work is in effect, or you have completed it by hand, a retry does it a second time.",
 		Button:  "Free the key", Final: true,
 	}
-	f.add(effect{N: 1, Text: "idempotency key is freed, so the next request with it runs as new work."}.listing([]string{t.IdempotencyKey}, asCode))
+	freed := effect{N: 1, Text: "idempotency key is freed, so the next request with it runs as new work."}
+	f.add(freed.listing([]string{t.IdempotencyKey}, asCode))
 	var doubtful []string
 	for _, b := range t.Branches {
 		if findings.Doubtful(&b) {

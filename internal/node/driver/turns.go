@@ -5,9 +5,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/assent-tx/assent/internal/core/dispatch"
 	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/rm/queue"
 )
 
@@ -17,7 +19,7 @@ import (
 // rateLimiter is implemented by an rm.Caller that keeps to declared rates.
 type rateLimiter interface {
 	SetRate(service string, callsPerSecond float64, lender queue.Lender)
-	Forecast(service string, acts bool) flow.Forecast
+	Forecast(c *rm.Call) flow.Forecast
 }
 
 // TurnRequest is a node's request for turns. It is sent between nodes.
@@ -51,13 +53,18 @@ func (d *Driver) withTurns(demand shard.Demand) shard.Demand {
 	p, paces := d.caller.(rateLimiter)
 	reg := d.registry.Load()
 	for _, l := range demand.Lanes {
-		if e := reg.find(l.Service); !paces || e == nil || e.service.CallsPerSecond == 0 {
+		e := reg.find(l.Service)
+		if !paces || e == nil || e.service.CallsPerSecond == 0 {
 			continue
 		}
 		if demand.Turns == nil {
 			demand.Turns = map[shard.Lane]flow.Forecast{}
 		}
-		demand.Turns[l] = p.Forecast(l.Service, l.Action != "")
+		like := &rm.Call{Phase: rm.Prepare, Identity: e.service.Identity, Request: dispatch.Request{Service: l.Service}}
+		if a := e.service.Action(l.Action); a != nil {
+			like.Phase, like.Unrecorded = rm.Do, !a.Tombstone
+		}
+		demand.Turns[l] = p.Forecast(like)
 	}
 	return demand
 }

@@ -20,11 +20,12 @@ func (s *Snapshot) fieldsDropped() (all []Finding) {
 		for _, d := range byService[service] {
 			actions = append(actions, d.Action)
 		}
+		slices.Sort(actions)
 		latest := slices.MaxFunc(byService[service], func(a, b wire.DroppedFields) int { return a.At.Compare(b.At) })
 		all = append(all, Finding{
 			Kind: FieldsDropped, Severity: Notice, Subject: service, LastError: latest.Action + " does not know " + latest.Fields,
 			Cause:       service + " has taken messages with fields that it does not know",
-			Affected:    []Affected{{Text: "Messages for " + joinNames(slices.Compact(slices.Sorted(slices.Values(actions)))) + " ran without those fields."}},
+			Affected:    []Affected{{Text: "Messages for " + joinNames(slices.Compact(actions)) + " ran without those fields."}},
 			NotAffected: "The messages were delivered. Operations and actions with an undo refuse such fields.",
 			Outlook:     "This clears an hour after the last such message.",
 			Remedies: []Remedy{

@@ -7,7 +7,7 @@ import "strings"
 // The headers about misfits. Fields are listed as tokens, separated by commas.
 const (
 	OnMisfitHeader      = "Assent-On-Misfit"      // request: Decline or Refuse
-	IgnoreFieldsHeader  = "Assent-Ignore-Fields"  // request: the fields that are no reason to decline
+	IgnoreFieldsHeader  = "Assent-Ignore-Fields"  // request: the fields that make no misfit
 	FieldsHeader        = "Assent-Fields"         // response: FieldsChecked; see Result.Checked
 	DroppedFieldsHeader = "Assent-Dropped-Fields" // response: see Result.DroppedFields
 )
@@ -43,6 +43,10 @@ func (c *Call) HasContract() bool {
 
 // IsOpen reports whether the call continues a local transaction, which no other instance could do.
 func (c *Call) IsOpen() bool { return c.Opened || c.Executed > 0 || c.First > 0 }
+
+// IsExternal reports whether the call is for what the SDKs call an external action. Its provider may be slow, and only
+// that provider knows what an earlier attempt has done.
+func (c *Call) IsExternal() bool { return c.Unrecorded && c.Identity != "" }
 
 // LastResort returns the instruction for a call that no other instance can take. A message must still be delivered,
 // and an undo must not wait for a field that its action has dropped.

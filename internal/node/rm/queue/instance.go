@@ -24,7 +24,7 @@ func (q *Queue) route(j *job) rm.Result {
 		}
 		switch r := q.sendTo(j, in); {
 		case r.Misfit:
-			out, declines = r, append(declines, decline{in, r.UnknownFields})
+			out, declines = r, append(declines, decline{in, r.UnknownFields, r.Reason, r.Cause})
 		case r.Lost() && r.Instance != j.call.Instance: // another instance may hold the branch
 			out = r
 		case !r.Undelivered:

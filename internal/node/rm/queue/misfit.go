@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/failure"
 )
 
 // This file finds an instance whose handler knows all fields of a payload. An instance that does not know them declines
@@ -23,6 +24,8 @@ const (
 type decline struct {
 	by      *rm.Instance
 	unknown []string // empty if the instance cannot decode the payload
+	reason  string
+	cause   failure.Cause
 }
 
 // fit orders declines, from the best fit to the worst.
@@ -49,7 +52,7 @@ func (q *Queue) firstOffer(j *job, n int) Terms {
 	case !c.HasContract() || c.IsOpen() || c.AfterCommit && n == 1:
 		return Terms{OnMisfit: c.LastResort()}
 	case !c.AfterCommit || c.Phase != rm.Do:
-		return Terms{OnMisfit: rm.Decline}
+		return Terms{OnMisfit: rm.Decline, IgnoreFields: c.Dropped}
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -73,7 +76,11 @@ func (q *Queue) afterDeclines(j *job, declines []decline, n int) rm.Result {
 			}
 		}
 	}
-	j.attempt.Terms = Terms{OnMisfit: j.call.LastResort()}
+	if c := j.call; c.Phase == rm.Do && c.IsExternal() && c.MayHaveRun {
+		// A refusal would say nothing about the earlier attempt, so the call waits for a version that can ask the provider.
+		return rm.Result{Reason: best.reason, Cause: best.cause, Responded: true}
+	}
+	j.attempt.Terms = Terms{OnMisfit: j.call.LastResort(), IgnoreFields: j.call.Dropped}
 	return q.sendTo(j, best.by)
 }
 

@@ -61,9 +61,9 @@ func (q *Queue) SetRate(service string, callsPerSecond float64, lender Lender) {
 	}
 }
 
-// Forecast predicts how long new transactions would wait for their first turn at a service: for an action if acts is true,
-// and otherwise for a prepare or execute.
-func (q *Queue) Forecast(service string, acts bool) flow.Forecast {
+// Forecast predicts how long new transactions would wait for their first turn for a call like c.
+func (q *Queue) Forecast(c *rm.Call) flow.Forecast {
+	service := c.Service
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	p := q.pacers[service]
@@ -71,21 +71,21 @@ func (q *Queue) Forecast(service string, acts bool) flow.Forecast {
 		return flow.Forecast{}
 	}
 	var ahead []flow.Ahead
-	if s := q.services[lane{service: service, acts: acts}]; s != nil {
+	if s := q.services[laneOf(c)]; s != nil {
 		ahead = s.Ahead()
 	}
 	return p.Forecast(q.nowUs(), wantsOf(q.lanes(service)), ahead)
 }
 
 // lanes returns a service's lanes. Those that are idle are nil. q.mu must be held.
-func (q *Queue) lanes(name string) (lanes [4]*service) {
+func (q *Queue) lanes(name string) (lanes [lanesPerService]*service) {
 	for i, id := range lanesOf(name) {
 		lanes[i] = q.services[id]
 	}
 	return lanes
 }
 
-func wantsOf(lanes [4]*service) (wants flow.WaitingCalls) {
+func wantsOf(lanes [lanesPerService]*service) (wants flow.WaitingCalls) {
 	for _, s := range lanes {
 		if s != nil {
 			wants = wants.Plus(s.Wants())
@@ -119,7 +119,7 @@ func (q *Queue) pace(p *pacer) {
 	}
 }
 
-func (q *Queue) useTurns(nowUs int64, p *pacer, lanes [4]*service) {
+func (q *Queue) useTurns(nowUs int64, p *pacer, lanes [lanesPerService]*service) {
 	for p.HasTurn(nowUs) {
 		j, ok := p.next(nowUs, lanes)
 		if !ok {
@@ -137,7 +137,7 @@ func (q *Queue) useTurns(nowUs int64, p *pacer, lanes [4]*service) {
 
 // next removes and returns the call with the best priority. The lanes alternate, so that messages and new work cannot starve
 // each other.
-func (p *pacer) next(nowUs int64, lanes [4]*service) (*job, bool) {
+func (p *pacer) next(nowUs int64, lanes [lanesPerService]*service) (*job, bool) {
 	for _, offer := range p.Offers(wantsOf(lanes)) {
 		for i := range lanes {
 			at := (*p.nextLane.For(offer) + i) % len(lanes)

@@ -119,6 +119,9 @@ func (q *Queue) Call(c *rm.Call, e rm.Endpoint, done func(rm.Result)) {
 		q.supersede(j)
 	}
 	switch {
+	case c.Failures > 0 && s.WouldOutlast(q.nowUs(), j):
+		q.reject(j, "too little of the timeout is left for a call of this action")
+		q.settle(s)
 	case s.MayStart(q.nowUs(), j):
 		q.start(j)
 		q.pace(s.pacer) // the lender must hear of a call that did not wait

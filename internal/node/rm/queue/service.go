@@ -35,23 +35,27 @@ type branch struct {
 func (j *job) branch() branch { return branch{j.call.Txn, j.call.Branch} }
 
 // lane identifies a set of queues and slots. A service has one for prepared branches, one for the actions
-// of open transactions, one for its outbox, and one for validations. Each may be at a different address,
-// and may hang or be flooded independently of the others.
+// of open transactions, another for such actions if they are external, one for its outbox, and one for validations.
+// Each may be at a different address, and may hang or be flooded independently of the others.
 type lane struct {
 	service     string
 	acts        bool
+	external    bool
 	afterCommit bool
 	validates   bool
 }
 
 func laneOf(c *rm.Call) lane {
-	return lane{c.Service, c.Phase.IsAction(), c.AfterCommit, c.Phase == rm.Validate}
+	return lane{c.Service, c.Phase.IsAction(), c.IsExternal(), c.AfterCommit, c.Phase == rm.Validate}
 }
 
-func lanesOf(service string) [4]lane {
-	return [4]lane{
+const lanesPerService = 5
+
+func lanesOf(service string) [lanesPerService]lane {
+	return [...]lane{
 		{service: service},
 		{service: service, acts: true},
+		{service: service, acts: true, external: true},
 		{service: service, acts: true, afterCommit: true},
 		{service: service, acts: true, afterCommit: true, validates: true},
 	}
@@ -92,6 +96,7 @@ func newJob(c *rm.Call, done func(rm.Result), nowUs int64) *job {
 	j.Call = flow.Call{Class: classOf(c), Failures: c.Failures, Works: precedesDecision(c), Action: c.Action}
 	j.Undoes = c.Phase == rm.Undo && j.Class == flow.Finishing
 	j.Validates, j.Delivers = c.Phase == rm.Validate, c.Phase == rm.Do && c.AfterCommit
+	j.Costly = c.Phase == rm.Do && c.IsExternal() && !c.MayHaveRun
 	j.Priority, j.Turns = priorityOf(c, j.Class), c.Turns
 	j.Continues, j.Overloaded, j.QueuedUs = c.Continues, c.Overloaded, nowUs
 	if c.OvertakesUs > 0 {

@@ -7,8 +7,8 @@ import (
 	"github.com/assent-tx/assent/internal/node/rm"
 )
 
-// maxDroppedFields is how many of a message's dropped fields are reported.
-const maxDroppedFields = 5
+// maxDroppedBytes limits the value of rm.DroppedFieldsHeader.
+const maxDroppedBytes = 1024
 
 // readDecline reads the body of a 421, and reports whether the participant has declined the payload. Any other 421 means
 // that the call was misdirected.
@@ -26,7 +26,10 @@ func readDecline(body []byte) (unknown []string, declined bool) {
 func readFieldHeaders(resp *response, r *rm.Result) {
 	r.Checked = resp.checked
 	if resp.dropped != "" {
-		r.DroppedFields = fieldTokens(strings.Split(resp.dropped, ","), maxDroppedFields)
+		listed := strings.Split(resp.dropped[:min(len(resp.dropped), maxDroppedBytes)], ",")
+		r.DroppedFields = fieldTokens(listed, len(listed))
+		// With an incomplete list, the undo would wait for a field that was dropped.
+		r.Checked = r.Checked && len(resp.dropped) <= maxDroppedBytes && len(r.DroppedFields) == len(listed)
 	}
 }
 

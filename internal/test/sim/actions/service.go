@@ -195,7 +195,7 @@ func (s *service) act(c *shard.Call) (d shard.CallDone) {
 	d = shard.CallDone{Response: answer, Reason: "says " + answer.String(), Definite: s.sdk && answer == shard.Refused}
 	if answer == shard.Executed {
 		d.Results, d.Unmasked, d.Unusable = [][]byte{[]byte(`"masked"`)}, r.result, p.unusable
-		d.Checked = s.sdk
+		d.Checked, d.Dropped = s.sdk, "note"
 	}
 	return d
 }
