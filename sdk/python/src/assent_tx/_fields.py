@@ -31,6 +31,7 @@ type _Place = tuple[Shape, str, _Values, _Values | None]
 
 _OBJECTS = ("model-fields", "dataclass-args", "typed-dict")
 _ARRAYS = ("list", "tuple", "named-tuple", "set", "frozenset", "deque", "generator")
+_NINJA = "ninja.schema"
 _ANY: Schema = {"type": "any"}
 
 
@@ -50,6 +51,8 @@ class _Choice:
         self.has_fields = has_fields = node["type"] in _OBJECTS and not is_raw
         config = (owner or node).get("config", {})
         policy = config.get("extra_fields_behavior")
+        if policy == "allow" and self.cls and any(base.__module__ == _NINJA for base in self.cls.__mro__):
+            policy = "ignore"  # Ninja reads a payload by attribute, so it never sees the other members
         self.is_open = not has_fields or policy in ("ignore", "allow") or node.get("extra_behavior") == "allow"
         self.discards = has_fields and policy == "ignore" and node.get("extra_behavior") != "allow"
         self.hides_fields = node["type"] in _OBJECTS and is_raw and policy is None
@@ -110,7 +113,7 @@ def _is_pydantics(validator: Schema) -> bool:
 def _is_plain_ninja(validator: Schema) -> bool:
     """Whether a validator is that of a `ninja.Schema` without resolvers, which could read any member."""
     function = validator["function"]["function"]
-    if getattr(function, "__module__", None) != "ninja.schema":
+    if getattr(function, "__module__", None) != _NINJA:
         return False
     return not any(name.startswith("resolve_") for name in dir(function.__self__))
 

@@ -83,6 +83,15 @@ def test_a_plain_model_is_checked(model: Any, payload: Any, unknown: list[str]) 
     assert declared.unknown_fields(payload, declared.convert(payload)) == unknown
 
 
+def test_ninja_discards_the_members_that_it_allows() -> None:
+    class Allowing(Price, extra="allow"): ...
+
+    declared, payload, discarded = handler(Allowing), {"Cents": 1, "x": 1}, set()
+    converted = declared.convert(payload)
+    assert declared.unknown_fields(payload, converted, discarded=discarded) == []
+    assert (converted.model_dump(), discarded) == ({"cents": 1}, {"x"})
+
+
 @pytest.mark.parametrize("model", [Initialized, Row, Resolved, Inheriting, Wrapped])
 def test_a_model_that_may_read_any_member_gets_a_warning_instead(model: Any) -> None:
     declared, payload = handler(model), {"old": 1, "id": 1}
