@@ -92,8 +92,8 @@
 //	"book": participant.Action{Locks: []participant.LockTemplate{{Key: "room/{room}"}}}.WithDo(book).WithUndo(cancel),
 //
 // The type is the handler's contract. An instance declines a payload that does not fit, so that the coordinator can try
-// another version. If none takes it, an operation or an undoable action is refused, and an undo waits. Payloads are decoded
-// as by encoding/json, with these additions at every depth:
+// another version. If none takes it, an operation or an undoable action is refused, and an undo, a commit or a rollback
+// waits. Payloads are decoded as by encoding/json, with these additions at every depth:
 //
 //   - A field is required, unless it is a pointer or has the option omitzero or omitempty. A null counts as absent, except
 //     for a type whose zero value is encoded as null, such as a slice.
@@ -103,7 +103,8 @@
 //     other fields in a map with the tag `json:",embed"`. So does a function that is set without those methods.
 //
 // The type of Do determines which fields of an undo are unknown. The undo's own types only have to decode the payload and
-// the result. CheckPending finds the pending work that a new version could not take.
+// the result. Likewise, the type of Prepare determines which fields of a commit or rollback are unknown. None of them waits
+// for a field that its own Do or Prepare has dropped. CheckPending finds the pending work that a new version could not take.
 //
 // # Source layout
 //

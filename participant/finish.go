@@ -37,7 +37,11 @@ func (p *Participant) finish(ctx context.Context, c *Call) (Outcome, error) {
 			p.open.end(b)
 		}
 	}
-	result, err := p.branches.Finish(ctx, c.as(c.decision()), func(tx *sql.Tx, operations []json.RawMessage) error {
+	result, err := p.branches.Finish(ctx, c.as(c.decision()), func(tx *sql.Tx, stored []json.RawMessage) error {
+		operations, err := p.judgeStored(stored)
+		if err != nil {
+			return err
+		}
 		if c.Phase == PhaseRollback {
 			return p.cfg.Handler.Rollback(ctx, tx, c.branch(operations))
 		}

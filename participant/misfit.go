@@ -11,6 +11,7 @@ import (
 
 	"github.com/assent-tx/assent/participant/internal/payload"
 	"github.com/assent-tx/assent/participant/internal/serve"
+	"github.com/assent-tx/assent/participant/internal/store"
 )
 
 // A misfit is a payload that its handler's type cannot decode, or that has a field which decoding would drop. Every call
@@ -23,6 +24,9 @@ import (
 //
 // A blocked call proceeds as usual until its handler would run, and is refused only there. So a duplicate still gets the
 // response of an earlier attempt, which another version may have committed. A blocked undo fails, and is retried.
+//
+// A commit or rollback has no such header, and the coordinator does not log what a prepare has checked. So the prepared row
+// marks each operation whose prepare has dropped no field, and a version that would drop one cannot finish that branch.
 
 const (
 	onMisfitDecline = "decline"
@@ -173,10 +177,57 @@ func (p *Participant) judgeOperations(ctx context.Context, c *Call) (context.Con
 			j.block(position, undecodable(name, err))
 		} else if len(unknown) > 0 && c.misfitPolicy.checksFields() {
 			j.block(position, withUnknownFields(name, unknown))
+		} else if judged.marksChecked(&op) {
+			judged.markChecked(i)
 		}
 	}
 	ctx, err := p.admitJudged(ctx, &judged)
 	return ctx, &judged, err
+}
+
+// marksChecked reports whether the call marks an operation whose payload fits.
+func (c *Call) marksChecked(op *Operation) bool {
+	return c.Phase == PhasePrepare && !c.OnePhase && c.misfitPolicy.checksFields() && op.Commit != nil && op.types.work.Inspectable()
+}
+
+// markChecked makes the prepared row say that the prepare has dropped no field of Operations[i].
+func (c *Call) markChecked(i int) {
+	if c.stored == nil {
+		c.stored = slices.Clone(c.Operations)
+	}
+	c.stored[i] = store.MarkChecked(c.Operations[i])
+}
+
+// withExecuted returns a copy of an open branch's prepare, whose operations begin with those that have been executed.
+func (p *Participant) withExecuted(c *Call, executed []json.RawMessage) *Call {
+	whole := *c
+	whole.Operations = slices.Concat(executed, c.Operations)
+	if c.stored != nil {
+		whole.stored = slices.Concat(executed, c.stored)
+	}
+	for i := 0; i < len(executed) && len(p.cfg.Operations) > 0; i++ {
+		// An execute without an instruction may have dropped fields.
+		_, op, _ := dispatcher{operations: p.cfg.Operations}.lookUp(executed[i])
+		if c.marksChecked(&op) && len(op.types.work.Unknown(executed[i])) == 0 {
+			whole.markChecked(i)
+		}
+	}
+	return &whole
+}
+
+// judgeStored returns the payloads of a prepared row, or an error if this version lacks a field that their prepare had.
+func (p *Participant) judgeStored(stored []json.RawMessage) (payloads []json.RawMessage, err error) {
+	for _, operation := range stored {
+		text, checked := store.CutChecked(operation)
+		if checked {
+			name, op, _ := dispatcher{operations: p.cfg.Operations}.lookUp(text) // the dispatcher reports a missing operation
+			if unknown := op.types.work.Unknown(text); len(unknown) > 0 {
+				return nil, withUnknownFields(name, unknown)
+			}
+		}
+		payloads = append(payloads, text)
+	}
+	return payloads, nil
 }
 
 // judge compares the payload of a do, an undo or a validation with the action's types.

@@ -3,7 +3,6 @@ package participant
 import (
 	"context"
 	"errors"
-	"slices"
 
 	"github.com/assent-tx/assent/internal/protocol/outcome"
 	"github.com/assent-tx/assent/participant/internal/backend"
@@ -62,11 +61,10 @@ func (p *Participant) workOpen(ctx context.Context, c *Call, b *openBranch) (v b
 	}
 	work, cancel := b.workContext(ctx)
 	defer cancel()
-	whole := *c
-	whole.Operations = append(slices.Clip(b.operations), c.Operations...)
+	whole := p.withExecuted(c, b.operations)
 	call := whole.as(outcome.Prepare)
 	call.Stamp = b.seen
-	v, discard, err = p.vote(work, b.tx.SQL, &whole, call)
+	v, discard, err = p.vote(work, b.tx.SQL, whole, call)
 	if err != nil || discard {
 		return v, discard, err
 	}

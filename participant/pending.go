@@ -2,6 +2,7 @@ package participant
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 
@@ -9,10 +10,10 @@ import (
 	"github.com/assent-tx/assent/participant/internal/registry"
 )
 
-// CheckPending returns one text for each unfinished undoable action or message of the service that the actions in cfg
-// could not take, or would take without a field. Run it in a deployment's pipeline, with the new version's configuration
-// and a token with the role read-data. It uses only Service, Actions and ExternalActions, and registers nothing. If nodes
-// is nil, they come from the environment.
+// CheckPending returns one text for each prepared branch, unfinished undoable action or message of the service that cfg
+// could not finish with all its fields. Run it in a deployment's pipeline, with the new version's configuration and a token
+// with the role read-data. It uses only Service, Dialect, Operations, Actions and ExternalActions, opens no database, and
+// registers nothing. If nodes is nil, they come from the environment.
 //
 // Do not run it at startup, where one bad message would prevent every restart. It cannot see work that begins later.
 func CheckPending(ctx context.Context, nodes *discovery.Nodes, cfg Config) (problems []string, err error) {
@@ -28,11 +29,18 @@ func CheckPending(ctx context.Context, nodes *discovery.Nodes, cfg Config) (prob
 		}
 		defer nodes.Close()
 	}
-	for pending, err := range registry.PendingActions(ctx, nodes, cfg.Service) {
+	reserves := len(cfg.Operations) > 0 && !cfg.Dialect.native // otherwise no payload is needed to finish a branch, or it is raw
+	for pending, err := range registry.PendingWork(ctx, nodes, cfg.Service, reserves) {
 		if err != nil {
 			return nil, fmt.Errorf("check the pending work of %q: %w", cfg.Service, err)
 		}
-		if why := whyUnfit(cfg.Actions, pending); why != "" {
+		var why string
+		if pending.Action == "" {
+			why = whyUnfinishable(cfg.Operations, pending.Payloads)
+		} else {
+			why = whyUnfit(cfg.Actions, pending)
+		}
+		if why != "" {
 			problems = append(problems, pending.Branch+": "+why)
 		}
 	}
@@ -40,7 +48,7 @@ func CheckPending(ctx context.Context, nodes *discovery.Nodes, cfg Config) (prob
 }
 
 // whyUnfit returns why the actions could not finish pending work with all its fields, or "".
-func whyUnfit(actions map[string]Action, pending registry.PendingAction) string {
+func whyUnfit(actions map[string]Action, pending registry.Pending) string {
 	phase := PhaseUndo
 	if pending.IsMessage {
 		phase = PhaseDo
@@ -49,12 +57,36 @@ func whyUnfit(actions map[string]Action, pending registry.PendingAction) string 
 	if !found || phase == PhaseUndo && !a.hasUndo() {
 		return fmt.Sprintf("this version lacks the %s of %s", phase, pending.Action)
 	}
-	if misfit := a.judge(pending.Action, phase, misfitPolicy{onMisfit: onMisfitRefuse}, pending.Payload).misfit; misfit != nil {
+	if misfit := a.judge(pending.Action, phase, misfitPolicy{onMisfit: onMisfitRefuse}, pending.Payloads[0]).misfit; misfit != nil {
 		return misfit.text
 	}
 	if phase == PhaseUndo && a.types.result != nil && pending.Result != nil {
 		if _, misfit := decodeResult(a.types.result, "the undo of "+pending.Action, pending.Result); misfit != nil {
 			return misfit.text
+		}
+	}
+	return ""
+}
+
+// whyUnfinishable returns why the operations could not commit or roll back a branch with all its fields, or "".
+func whyUnfinishable(operations map[string]Operation, payloads []json.RawMessage) string {
+	for _, text := range payloads {
+		name, op, problem := dispatcher{operations: operations}.lookUp(text)
+		if problem != "" {
+			return problem
+		}
+		if op.ReadOnly {
+			continue
+		}
+		if unknown := op.types.work.Unknown(text); len(unknown) > 0 {
+			return withUnknownFields(name, unknown).text
+		}
+		var j judgment
+		if _, err := j.decode(op.types.commit, text); err != nil {
+			return undecodable("the commit of "+name, err).text
+		}
+		if _, err := j.decode(op.types.rollback, text); err != nil {
+			return undecodable("the rollback of "+name, err).text
 		}
 	}
 	return ""

@@ -41,6 +41,9 @@ func TestPostgreSQLCommitsAndRollbacksAreNotStarved(t *testing.T) {
 			one(t, openPostgres(t, dsn), `SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()`)
 		})
 	})
+	t.Run("new fields", func(t *testing.T) {
+		testFinishKeepsFields(t, openPostgres(t, s.database(t)), participant.PostgreSQL(), sql.LevelReadCommitted)
+	})
 	t.Run("missing tables", func(t *testing.T) { testMissingTables(t, openPostgres(t, s.database(t)), ways["prepare"]) })
 	t.Run("start behind VACUUM FULL", func(t *testing.T) {
 		t.Parallel()
@@ -75,6 +78,9 @@ func TestMySQLCommitsAndRollbacksAreNotStarved(t *testing.T) {
 	t.Run("queries fill the pool", func(t *testing.T) {
 		t.Parallel()
 		testQueriesFillPool(t, database(t)(), withMySQL(true), func() {})
+	})
+	t.Run("new fields", func(t *testing.T) {
+		testFinishKeepsFields(t, database(t)(), participant.MySQL(), sql.LevelReadCommitted)
 	})
 	t.Run("missing tables", func(t *testing.T) { testMissingTables(t, database(t)(), withMySQL(true)) })
 	t.Run("every slot is prepared", func(t *testing.T) {

@@ -18,10 +18,11 @@ import (
 
 // payloadTypes are the types of an operation's or an action's functions. They are nil for raw functions.
 type payloadTypes struct {
-	work           *payload.Type // of Prepare or Do
-	undo, validate *payload.Type
-	result         *payload.Type // as the undo takes it
-	err            error         // why one of the types cannot be used
+	work             *payload.Type // of Prepare or Do
+	commit, rollback *payload.Type
+	undo, validate   *payload.Type
+	result           *payload.Type // as the undo takes it
+	err              error         // why one of the types cannot be used
 }
 
 // checked returns t, and keeps its error for New.
@@ -45,15 +46,18 @@ func (op Operation) WithPrepare[P, R any](prepare func(ctx context.Context, tx *
 	return op
 }
 
-// WithCommit returns op with a typed Commit. Its type must decode every payload that has been prepared, and may omit fields.
+// WithCommit returns op with a typed Commit. Its type must decode every payload that has been prepared, and may omit fields:
+// the type of Prepare determines which fields are unknown.
 func (op Operation) WithCommit[P any](commit func(ctx context.Context, tx *sql.Tx, r Request, payload P) error) Operation {
-	op.Commit = finisher(op.types.checked(payload.OfOperation[P]()), "the commit", commit)
+	op.types.commit = op.types.checked(payload.OfOperation[P]())
+	op.Commit = finisher(op.types.commit, "the commit", commit)
 	return op
 }
 
 // WithRollback is like WithCommit, for Rollback.
 func (op Operation) WithRollback[P any](rollback func(ctx context.Context, tx *sql.Tx, r Request, payload P) error) Operation {
-	op.Rollback = finisher(op.types.checked(payload.OfOperation[P]()), "the rollback", rollback)
+	op.types.rollback = op.types.checked(payload.OfOperation[P]())
+	op.Rollback = finisher(op.types.rollback, "the rollback", rollback)
 	return op
 }
 

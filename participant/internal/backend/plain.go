@@ -149,7 +149,7 @@ func (d Plain) endPrepared(ctx context.Context, tx *sql.Tx, c *Call, state strin
 	case err != nil:
 		return false, fmt.Errorf("update outcome row: %w", err)
 	}
-	operations, err := store.DecodeList(encoded)
+	operations, err := store.DecodeOperations(encoded)
 	if err != nil {
 		return false, err
 	}

@@ -8,37 +8,41 @@ import (
 	"iter"
 	"net/http"
 	"net/url"
+	"slices"
 
 	"github.com/assent-tx/assent/discovery"
 )
 
-// PendingAction is a message that has not been delivered, or an action that may still be undone.
-type PendingAction struct {
+// Pending is a message that has not been delivered, an action that may still be undone, or a branch that may be prepared.
+type Pending struct {
 	Branch    string // TRANSACTION/BRANCH
-	Action    string
+	Action    string // empty for a prepared branch
 	IsMessage bool
-	Payload   json.RawMessage
-	Result    json.RawMessage // nil if the coordinator has none
+	Payloads  []json.RawMessage // never empty
+	Result    json.RawMessage   // nil if the coordinator has none
 }
 
 // pendingStates are in the order in which transactions pass through them, so that one that moves on is not missed.
 var pendingStates = []string{"active", "preparing", "in_doubt", "outbox"}
 
-// PendingActions yields each pending action of a service once. It stops after an error.
-func PendingActions(ctx context.Context, nodes *discovery.Nodes, service string) iter.Seq2[PendingAction, error] {
-	return func(yield func(PendingAction, error) bool) {
+// mayBePrepared lists the states of a branch that has begun, and still needs a commit or rollback.
+var mayBePrepared = []string{"executing", "preparing", "prepared", "committing", "rolling_back", "stuck"}
+
+// PendingWork yields each pending action of a service once, and its prepared branches if withPrepared is set. It stops after an error.
+func PendingWork(ctx context.Context, nodes *discovery.Nodes, service string, withPrepared bool) iter.Seq2[Pending, error] {
+	return func(yield func(Pending, error) bool) {
 		ids, err := unfinishedTransactions(ctx, nodes, service)
 		for i := 0; err == nil && i < len(ids); i++ {
-			var actions []PendingAction
-			actions, err = pendingIn(ctx, nodes, service, ids[i])
-			for _, a := range actions {
-				if !yield(a, nil) {
+			var work []Pending
+			work, err = pendingIn(ctx, nodes, service, ids[i], withPrepared)
+			for _, pending := range work {
+				if !yield(pending, nil) {
 					return
 				}
 			}
 		}
 		if err != nil {
-			yield(PendingAction{}, err)
+			yield(Pending{}, err)
 		}
 	}
 }
@@ -67,7 +71,7 @@ func unfinishedTransactions(ctx context.Context, nodes *discovery.Nodes, service
 	return ids, nil
 }
 
-func pendingIn(ctx context.Context, nodes *discovery.Nodes, service, id string) (actions []PendingAction, err error) {
+func pendingIn(ctx context.Context, nodes *discovery.Nodes, service, id string, withPrepared bool) (work []Pending, err error) {
 	var t struct {
 		State    string
 		Branches []struct {
@@ -88,15 +92,16 @@ func pendingIn(ctx context.Context, nodes *discovery.Nodes, service, id string) 
 	for _, b := range t.Branches {
 		isMessage := b.When == "after_commit"
 		mayBeUndone := b.When == "before_commit" && !committed
+		prepared := withPrepared && b.Action == "" && slices.Contains(mayBePrepared, b.State)
 		switch {
-		case b.Service != service, !mayBeUndone && (!isMessage || b.State == "done"), hasEnded(b.State):
+		case b.Service != service, !prepared && !mayBeUndone && (!isMessage || b.State == "done"), hasEnded(b.State):
 		case len(b.Payloads) > 0:
-			actions = append(actions, PendingAction{id + "/" + b.ID, b.Action, isMessage, b.Payloads[0], b.Result})
+			work = append(work, Pending{id + "/" + b.ID, b.Action, isMessage, b.Payloads, b.Result})
 		case b.Omitted:
 			return nil, fmt.Errorf("the coordinator does not show the payload of %s/%s: use a token with the role read-data", id, b.ID)
 		}
 	}
-	return actions, nil
+	return work, nil
 }
 
 // hasEnded reports whether an action in this state gets no further calls, whatever the decision is.

@@ -20,7 +20,7 @@ import (
 // row stores its cluster in the column reason. A refused row stores Retryable, Code and Position in the column results.
 type Row struct {
 	outcome.Row
-	Operations []json.RawMessage
+	Operations []json.RawMessage // with their marks; see checked.go
 	Results    []json.RawMessage
 	Cluster    string // the cluster that prepared the branch; not read back
 	DecidedBy  string // of a prepared transaction, whose row says committed; see decider.go
@@ -130,7 +130,7 @@ func ReadRow(ctx context.Context, q Querier, query string, key protocol.BranchKe
 		return nil, fmt.Errorf("outcome row of %s/%d: unknown state %q", key.Transaction, key.Branch, protocol.Clip(r.State, 32))
 	}
 	r.Term, r.Reason = uint64(term), reason.String
-	if r.Operations, err = DecodeList(operations); err != nil {
+	if r.Operations, err = DecodeOperations(operations); err != nil {
 		return nil, err
 	}
 	if r.Results, err = DecodeList(results); err != nil {
