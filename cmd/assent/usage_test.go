@@ -18,7 +18,10 @@ import (
 )
 
 // differs maps each deliberate break to the words with which the changelog names it.
-var differs = map[string]string{}
+var differs = map[string]string{
+	`assent agent mysql --open-idle: default was "30s", is "1m"`:    "`--open-idle`",
+	`assent agent postgres --open-idle: default was "30s", is "1m"`: "`--open-idle`",
+}
 
 var recordUsage = flag.String("usage.record", "", "write all commands and flags to this file (scripts/record-release.sh)")
 

@@ -117,7 +117,7 @@ func TestAgentsAreReadFromTheConfigFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	s, err := parse(t, "--data", "d", "--config", write(t, "agents:\n  - postgres:\n      service: bank\n      dsn-file: "+dsn+
-		"\n      max-connections: 7\n      max-open-branches: 2\n      open-idle: 1m\n      isolation: read committed\n      require-keys: true\n      lock-partitions: 6\n      lock-partition-depth: 2\n  - postgres: {service: other, dsn: host=x, coordinator: 'http://c:1'}\n"))
+		"\n      max-connections: 7\n      max-open-branches: 2\n      open-idle: 2m\n      isolation: read committed\n      require-keys: true\n      lock-partitions: 6\n      lock-partition-depth: 2\n  - postgres: {service: other, dsn: host=x, coordinator: 'http://c:1'}\n"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -126,11 +126,11 @@ func TestAgentsAreReadFromTheConfigFile(t *testing.T) {
 	}
 	one, two := s.Agents[0], s.Agents[1]
 	base := one.Database.(*postgres.Settings) //nolint:forcetypeassert // no other kind is known
-	if base.DSNFile != dsn || base.DSN != "" || one.Service != "bank" || one.LockPartitions != 6 || one.LockPartitionDepth != 2 || base.MaxConnections != 7 || base.MaxOpenBranches != 2 || base.OpenIdle != time.Minute || base.Isolation != "read committed" || !one.RequireKeys || one.Coordinator != "" {
+	if base.DSNFile != dsn || base.DSN != "" || one.Service != "bank" || one.LockPartitions != 6 || one.LockPartitionDepth != 2 || base.MaxConnections != 7 || base.MaxOpenBranches != 2 || base.OpenIdle != 2*time.Minute || base.Isolation != "read committed" || !one.RequireKeys || one.Coordinator != "" {
 		t.Errorf("%+v, %v", one, err)
 	}
 	base = two.Database.(*postgres.Settings) //nolint:forcetypeassert // likewise
-	if base.DSN != "host=x" || two.Coordinator != "http://c:1" || base.LockTimeout != 1500*time.Millisecond || base.MaxOpenBranches != 0 || base.OpenIdle != 30*time.Second {
+	if base.DSN != "host=x" || two.Coordinator != "http://c:1" || base.LockTimeout != 1500*time.Millisecond || base.MaxOpenBranches != 0 || base.OpenIdle != time.Minute {
 		t.Errorf("%+v, %v", two, err)
 	}
 }
