@@ -16,27 +16,35 @@ import org.jspecify.annotations.Nullable;
  * @param error why the payload cannot be decoded
  * @param fault the codec's own failure. It is thrown in place of the handler, because a duplicate call needs no payload.
  * @param unknown the tokens of the unknown fields, which are their paths in a form that suits a header
+ * @param checked whether the type is an object with named fields
+ * @param discarded the tokens of the fields that an open type drops on purpose, or null if they have not been found out
  */
 record Fit(String handler, @Nullable Object value, @Nullable String error, @Nullable RuntimeException fault, List<String> unknown,
-    boolean closed) {
+    boolean checked, @Nullable List<String> discarded) {
   private static final int MAX_TOKEN_CHARS = 120;
   private static final int MAX_NAMED_FIELDS = 5;
   private static final int MAX_LISTED_FIELDS = 100;
+  private static final int MAX_DISCARDED_BYTES = 1024;
 
   /** Decodes a payload. {@code known} accepts the paths of fields that have a use outside the type. */
-  static Fit of(String handler, Json payload, Type type, Payloads payloads, Predicate<String> known) {
+  static Fit of(String handler, Json payload, Type type, Payloads payloads, Predicate<String> known, boolean findDiscarded) {
     try {
-      Codec.Inspection found = payloads.inspect(payload, type);
+      Codec.Inspection found = payloads.inspect(payload, type, findDiscarded);
       String error = found.error() == null && found.value() == null ? "it is null" : found.error();
-      List<String> unknown = found.unknownFields().stream().filter(known.negate()).map(Fit::token).distinct().toList();
-      return new Fit(handler, found.value(), error == null ? null : handler + " cannot decode it: " + error, null, unknown, found.closed());
+      List<String> discarded = found.discardedFields();
+      return new Fit(handler, found.value(), error == null ? null : handler + " cannot decode it: " + error, null,
+          tokens(found.unknownFields(), known), found.checked(), discarded == null ? null : tokens(discarded, known));
     } catch (RuntimeException e) {
-      return new Fit(handler, null, null, e, List.of(), false);
+      return new Fit(handler, null, null, e, List.of(), false, null);
     }
   }
 
   static Fit undecodable(String error) {
-    return new Fit("", null, error, null, List.of(), false);
+    return new Fit("", null, error, null, List.of(), false, null);
+  }
+
+  private static List<String> tokens(List<String> paths, Predicate<String> known) {
+    return paths.stream().filter(known.negate()).map(Fit::token).distinct().toList();
   }
 
   private static String token(String path) {
@@ -61,7 +69,20 @@ record Fit(String handler, @Nullable Object value, @Nullable String error, @Null
   }
 
   Fit withUnknown(List<String> tokens) {
-    return new Fit(handler, value, error, fault, tokens, closed);
+    return new Fit(handler, value, error, fault, tokens, checked, discarded);
+  }
+
+  /** Returns the fit without the unknown fields that a value of {@code Assent-Ignore-Fields} lists, or that lie within those. */
+  Fit ignoring(String header) {
+    if (unknown.isEmpty() || header.isEmpty()) {
+      return this;
+    }
+    List<String> ignored = List.of(header.split(","));
+    return withUnknown(unknown.stream().filter(token -> ignored.stream().noneMatch(outer -> isWithin(token, outer))).toList());
+  }
+
+  private static boolean isWithin(String token, String outer) {
+    return token.equals(outer) || token.startsWith(outer + ".") || token.startsWith(outer + "[]");
   }
 
   /** Returns the fit by which a call is judged. */
@@ -85,7 +106,13 @@ record Fit(String handler, @Nullable Object value, @Nullable String error, @Null
         + (error == null ? "" : "; also, " + error);
   }
 
-  /** Returns the value of the header {@code Assent-Dropped-Fields}. */
+  /** Returns the {@code Assent-Dropped-Fields} of an undoable action, or null if no complete list can be sent. */
+  @Nullable String allDiscarded() {
+    String list = discarded == null ? null : String.join(",", discarded);
+    return list == null || list.length() > MAX_DISCARDED_BYTES ? null : list;
+  }
+
+  /** Returns the {@code Assent-Dropped-Fields} that raises a notice about unknown fields. */
   String dropped() {
     return unknown.stream().limit(MAX_NAMED_FIELDS).collect(Collectors.joining(","));
   }

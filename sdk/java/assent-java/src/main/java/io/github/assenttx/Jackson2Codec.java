@@ -23,7 +23,7 @@ public final class Jackson2Codec implements Codec {
     this.reader = mapper.reader()
         .without(DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES, DeserializationFeature.ACCEPT_FLOAT_AS_INT)
         .with(DeserializationFeature.FAIL_ON_NULL_FOR_PRIMITIVES, DeserializationFeature.USE_BIG_DECIMAL_FOR_FLOATS);
-    this.inspector = new JacksonInspector(new Jackson2Reader(this.mapper, reader));
+    this.inspector = Jackson2Reader.inspector(this.mapper, reader);
   }
 
   @Override
@@ -36,8 +36,8 @@ public final class Jackson2Codec implements Codec {
   }
 
   @Override
-  public Inspection inspect(String json, Type type) {
-    return inspector.inspect(json, type);
+  public Inspection inspect(String json, Type type, boolean findDiscarded) {
+    return inspector.inspect(json, type, findDiscarded);
   }
 
   /** Ignores unknown fields. */

@@ -1,12 +1,16 @@
 package io.github.assenttx;
 
+import com.fasterxml.jackson.annotation.JsonIgnoreProperties;
 import com.fasterxml.jackson.annotation.JsonTypeInfo;
+import com.fasterxml.jackson.core.JsonFactoryBuilder;
 import com.fasterxml.jackson.core.JsonParser;
 import com.fasterxml.jackson.core.JsonProcessingException;
 import com.fasterxml.jackson.core.JsonStreamContext;
 import com.fasterxml.jackson.core.JsonToken;
 import com.fasterxml.jackson.core.json.JsonReadContext;
+import com.fasterxml.jackson.databind.AnnotationIntrospector;
 import com.fasterxml.jackson.databind.BeanDescription;
+import com.fasterxml.jackson.databind.DeserializationConfig;
 import com.fasterxml.jackson.databind.DeserializationContext;
 import com.fasterxml.jackson.databind.DeserializationFeature;
 import com.fasterxml.jackson.databind.JsonDeserializer;
@@ -14,12 +18,18 @@ import com.fasterxml.jackson.databind.JsonMappingException;
 import com.fasterxml.jackson.databind.ObjectMapper;
 import com.fasterxml.jackson.databind.ObjectReader;
 import com.fasterxml.jackson.databind.SerializationConfig;
+import com.fasterxml.jackson.databind.cfg.MapperConfig;
+import com.fasterxml.jackson.databind.deser.BeanDeserializerBuilder;
+import com.fasterxml.jackson.databind.deser.BeanDeserializerModifier;
 import com.fasterxml.jackson.databind.deser.BuilderBasedDeserializer;
 import com.fasterxml.jackson.databind.deser.DeserializationProblemHandler;
 import com.fasterxml.jackson.databind.exc.InvalidDefinitionException;
 import com.fasterxml.jackson.databind.exc.MismatchedInputException;
 import com.fasterxml.jackson.databind.exc.ValueInstantiationException;
+import com.fasterxml.jackson.databind.introspect.Annotated;
+import com.fasterxml.jackson.databind.introspect.AnnotationIntrospectorPair;
 import com.fasterxml.jackson.databind.introspect.BeanPropertyDefinition;
+import com.fasterxml.jackson.databind.module.SimpleModule;
 import com.fasterxml.jackson.databind.util.TokenBufferReadContext;
 import java.lang.System.Logger.Level;
 import java.lang.reflect.Type;
@@ -27,6 +37,7 @@ import java.util.ArrayList;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import org.jspecify.annotations.Nullable;
 
 /** Shows {@link JacksonInspector} what Jackson 2 skips. */
@@ -34,9 +45,18 @@ final class Jackson2Reader implements JacksonInspector.Jackson {
   private final ObjectMapper mapper;
   private final ObjectReader reader;
 
-  Jackson2Reader(ObjectMapper mapper, ObjectReader reader) {
+  private Jackson2Reader(ObjectMapper mapper, ObjectReader reader) {
     this.mapper = mapper;
     this.reader = reader;
+  }
+
+  static JacksonInspector inspector(ObjectMapper mapper, ObjectReader reader) {
+    Set<Class<?>> collecting = ConcurrentHashMap.newKeySet();
+    DeserializationConfig config = reader.getConfig();
+    ObjectMapper revealing = new Copy(mapper)
+        .registerModule(new SimpleModule("assent-revealing").setDeserializerModifier(new RevealingModifier(collecting)))
+        .setConfig(config.with(new RevealingIntrospector(config.getAnnotationIntrospector())));
+    return new JacksonInspector(new Jackson2Reader(mapper, reader), new Jackson2Reader(revealing, revealing.reader()), collecting);
   }
 
   @Override
@@ -71,6 +91,47 @@ final class Jackson2Reader implements JacksonInspector.Jackson {
       Assent.LOG.log(Level.DEBUG, "no client can write " + type.getName(), e);
     }
     return names;
+  }
+
+  /** {@link ObjectMapper#copy} fails for a subclass that does not override it. */
+  @SuppressWarnings("serial")
+  private static final class Copy extends ObjectMapper {
+    Copy(ObjectMapper original) {
+      super(original, new JsonFactoryBuilder(original.getFactory()).build());
+    }
+  }
+
+  /** Turns off {@code ignoreUnknown} for classes, wherever it was set, and notes the classes with an any-setter. */
+  @SuppressWarnings("serial")
+  private static final class RevealingModifier extends BeanDeserializerModifier {
+    private final Set<Class<?>> collecting;
+
+    RevealingModifier(Set<Class<?>> collecting) {
+      this.collecting = collecting;
+    }
+
+    @Override
+    public BeanDeserializerBuilder updateBuilder(DeserializationConfig config, BeanDescription bean, BeanDeserializerBuilder builder) {
+      builder.setIgnoreUnknownProperties(false);
+      if (builder.getAnySetter() != null) {
+        collecting.add(builder.getBuildMethod() == null ? bean.getBeanClass() : builder.getBuildMethod().getRawReturnType());
+      }
+      return builder;
+    }
+  }
+
+  /** Turns off {@code ignoreUnknown} for properties. */
+  @SuppressWarnings("serial")
+  private static final class RevealingIntrospector extends AnnotationIntrospectorPair {
+    RevealingIntrospector(AnnotationIntrospector original) {
+      super(original, AnnotationIntrospector.nopInstance());
+    }
+
+    @Override
+    public JsonIgnoreProperties.Value findPropertyIgnoralByName(MapperConfig<?> config, Annotated annotated) {
+      JsonIgnoreProperties.Value ignored = super.findPropertyIgnoralByName(config, annotated);
+      return ignored == null ? JsonIgnoreProperties.Value.empty() : ignored.withoutIgnoreUnknown();
+    }
   }
 
   private static final class Watcher extends DeserializationProblemHandler {

@@ -33,10 +33,13 @@ public final class Jackson3Codec implements Codec {
   public Jackson3Codec(ObjectMapper mapper) {
     this.mapper = mapper.rebuild().addModule(new SimpleModule("assent")
         .setSerializerModifier(new Jackson2TreeCheck()).setDeserializerModifier(new MissingPrimitiveCheck())).build();
-    this.reader = this.mapper.reader()
-        .without(DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES, DeserializationFeature.ACCEPT_FLOAT_AS_INT)
+    this.reader = exact(this.mapper.reader());
+    this.inspector = Jackson3Reader.inspector(this.mapper, Jackson3Codec::exact);
+  }
+
+  private static ObjectReader exact(ObjectReader reader) {
+    return reader.without(DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES, DeserializationFeature.ACCEPT_FLOAT_AS_INT)
         .with(DeserializationFeature.FAIL_ON_NULL_FOR_PRIMITIVES, DeserializationFeature.USE_BIG_DECIMAL_FOR_FLOATS);
-    this.inspector = new JacksonInspector(new Jackson3Reader(this.mapper, reader));
   }
 
   @Override
@@ -49,8 +52,8 @@ public final class Jackson3Codec implements Codec {
   }
 
   @Override
-  public Inspection inspect(String json, Type type) {
-    return inspector.inspect(json, type);
+  public Inspection inspect(String json, Type type, boolean findDiscarded) {
+    return inspector.inspect(json, type, findDiscarded);
   }
 
   /** Ignores unknown fields. */

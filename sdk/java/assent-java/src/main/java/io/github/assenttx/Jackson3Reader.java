@@ -1,5 +1,6 @@
 package io.github.assenttx;
 
+import com.fasterxml.jackson.annotation.JsonIgnoreProperties;
 import com.fasterxml.jackson.annotation.JsonTypeInfo;
 import java.lang.System.Logger.Level;
 import java.lang.reflect.Type;
@@ -7,13 +8,17 @@ import java.util.ArrayList;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.function.UnaryOperator;
 import org.jspecify.annotations.Nullable;
 import tools.jackson.core.JacksonException;
 import tools.jackson.core.JsonParser;
 import tools.jackson.core.JsonToken;
 import tools.jackson.core.TokenStreamContext;
 import tools.jackson.core.json.JsonReadContext;
+import tools.jackson.databind.AnnotationIntrospector;
 import tools.jackson.databind.BeanDescription;
+import tools.jackson.databind.DeserializationConfig;
 import tools.jackson.databind.DeserializationContext;
 import tools.jackson.databind.DeserializationFeature;
 import tools.jackson.databind.JavaType;
@@ -21,13 +26,20 @@ import tools.jackson.databind.ObjectMapper;
 import tools.jackson.databind.ObjectReader;
 import tools.jackson.databind.SerializationConfig;
 import tools.jackson.databind.ValueDeserializer;
+import tools.jackson.databind.cfg.MapperBuilder;
+import tools.jackson.databind.cfg.MapperConfig;
+import tools.jackson.databind.deser.BeanDeserializerBuilder;
 import tools.jackson.databind.deser.DeserializationProblemHandler;
+import tools.jackson.databind.deser.ValueDeserializerModifier;
 import tools.jackson.databind.deser.bean.BuilderBasedDeserializer;
 import tools.jackson.databind.exc.InvalidDefinitionException;
 import tools.jackson.databind.exc.MismatchedInputException;
 import tools.jackson.databind.exc.ValueInstantiationException;
+import tools.jackson.databind.introspect.Annotated;
+import tools.jackson.databind.introspect.AnnotationIntrospectorPair;
 import tools.jackson.databind.introspect.BeanPropertyDefinition;
 import tools.jackson.databind.introspect.ClassIntrospector;
+import tools.jackson.databind.module.SimpleModule;
 import tools.jackson.databind.util.NameTransformer;
 import tools.jackson.databind.util.TokenBufferReadContext;
 
@@ -36,9 +48,19 @@ final class Jackson3Reader implements JacksonInspector.Jackson {
   private final ObjectMapper mapper;
   private final ObjectReader reader;
 
-  Jackson3Reader(ObjectMapper mapper, ObjectReader reader) {
+  private Jackson3Reader(ObjectMapper mapper, ObjectReader reader) {
     this.mapper = mapper;
     this.reader = reader;
+  }
+
+  static JacksonInspector inspector(ObjectMapper mapper, UnaryOperator<ObjectReader> settings) {
+    Set<Class<?>> collecting = ConcurrentHashMap.newKeySet();
+    MapperBuilder<?, ?> builder = mapper.rebuild();
+    builder.annotationIntrospector(new RevealingIntrospector(builder.annotationIntrospector()));
+    builder.addModule(new SimpleModule("assent-revealing").setDeserializerModifier(new RevealingModifier(collecting)));
+    ObjectMapper revealing = builder.build();
+    return new JacksonInspector(new Jackson3Reader(mapper, settings.apply(mapper.reader())),
+        new Jackson3Reader(revealing, settings.apply(revealing.reader())), collecting);
   }
 
   @Override
@@ -81,6 +103,40 @@ final class Jackson3Reader implements JacksonInspector.Jackson {
       Assent.LOG.log(Level.DEBUG, "no client can write " + type.getName(), e);
     }
     return names;
+  }
+
+  /** Turns off {@code ignoreUnknown} for classes, wherever it was set, and notes the classes with an any-setter. */
+  @SuppressWarnings("serial")
+  private static final class RevealingModifier extends ValueDeserializerModifier {
+    private final Set<Class<?>> collecting;
+
+    RevealingModifier(Set<Class<?>> collecting) {
+      this.collecting = collecting;
+    }
+
+    @Override
+    public BeanDeserializerBuilder updateBuilder(DeserializationConfig config, BeanDescription.Supplier bean,
+        BeanDeserializerBuilder builder) {
+      builder.setIgnoreUnknownProperties(false);
+      if (builder.getAnySetter() != null) {
+        collecting.add(builder.getBuildMethod() == null ? bean.getBeanClass() : builder.getBuildMethod().getRawReturnType());
+      }
+      return builder;
+    }
+  }
+
+  /** Turns off {@code ignoreUnknown} for properties. */
+  @SuppressWarnings("serial")
+  private static final class RevealingIntrospector extends AnnotationIntrospectorPair {
+    RevealingIntrospector(AnnotationIntrospector original) {
+      super(original, AnnotationIntrospector.nopInstance());
+    }
+
+    @Override
+    public JsonIgnoreProperties.Value findPropertyIgnoralByName(MapperConfig<?> config, Annotated annotated) {
+      JsonIgnoreProperties.Value ignored = super.findPropertyIgnoralByName(config, annotated);
+      return ignored == null ? JsonIgnoreProperties.Value.empty() : ignored.withoutIgnoreUnknown();
+    }
   }
 
   private static final class Watcher extends DeserializationProblemHandler {

@@ -18,8 +18,8 @@ import org.jspecify.annotations.Nullable;
  * Finds a payload's unknown fields, with either version of Jackson. It does not model a type, because annotations, modules and custom
  * deserializers can change any rule. It watches which properties Jackson skips, so a payload that fits is decoded once.
  *
- * <p>Jackson reports no skipped properties for a type that ignores or collects them. Older versions also report none for a type with an
- * unwrapped property. Those types are open.
+ * <p>Jackson reports no skipped properties for a type with {@code ignoreUnknown}. A second mapper, the revealing one, disregards that
+ * setting. The fields that only this mapper reports are the discarded ones. Older versions report nothing beside an unwrapped property.
  */
 final class JacksonInspector {
   static final String ELEMENT = "[]";
@@ -28,10 +28,14 @@ final class JacksonInspector {
   private static final String PROBE = "assent probe";
   /** Limits the further decodings that find the paths of one payload's fields. */
   private static final int MAX_LOOKUPS = 100;
+  /** Stands for an exception of the application's own, which has no path. */
+  private static final Failure CRASH = new Failure(List.of(), null, null);
 
-  private final Jackson jackson;
+  private final Jackson plain;
+  private final Jackson revealing;
+  private final Set<Class<?>> collecting;
   private final Map<Class<?>, Set<String>> writtenNames = new ConcurrentHashMap<>();
-  private final Map<Variant, Boolean> closed = new ConcurrentHashMap<>();
+  private final Map<Variant, Boolean> checked = new ConcurrentHashMap<>();
 
   /** What differs between the versions. */
   interface Jackson {
@@ -80,29 +84,50 @@ final class JacksonInspector {
     }
   }
 
-  /** A polymorphic type may have both open and closed subclasses. */
+  /** Some subclasses of a polymorphic type may have custom deserializers. */
   private record Variant(Type declared, Class<?> actual) {}
 
-  JacksonInspector(Jackson jackson) {
-    this.jackson = jackson;
+  /**
+   * The result of decoding a payload with one mapper.
+   *
+   * @param complete whether {@code skipped} is sure to have the path of every skipped field
+   */
+  private record Scan(@Nullable Object value, @Nullable String error, Set<String> skipped, boolean complete) {}
+
+  /** The revealing mapper adds each class with an any-setter to {@code collecting} when it first meets that class. */
+  JacksonInspector(Jackson plain, Jackson revealing, Set<Class<?>> collecting) {
+    this.plain = plain;
+    this.revealing = revealing;
+    this.collecting = collecting;
   }
 
-  Codec.Inspection inspect(String json, Type type) {
-    Map<Site, Set<String>> unknown = new LinkedHashMap<>();
+  Codec.Inspection inspect(String json, Type type, boolean findDiscarded) {
+    Scan all = findDiscarded ? scan(revealing, json, type) : null;
+    Scan own = all != null && all.error() == null && all.skipped().isEmpty() ? all : scan(plain, json, type);
+    List<String> discarded = all == null || !all.complete() ? null
+        : all.skipped().stream().filter(path -> !own.skipped().contains(path)).toList();
+    Object value = own.value();
+    boolean isChecked = value == null ? probe(json, type) || collecting.contains(type)
+        : checked.computeIfAbsent(new Variant(type, value.getClass()), _ -> probe(json, type) || collecting.contains(value.getClass()));
+    return new Codec.Inspection(value, own.error(), List.copyOf(own.skipped()), isChecked, discarded);
+  }
+
+  private Scan scan(Jackson jackson, String json, Type type) {
+    Map<Site, Set<String>> skipped = new LinkedHashMap<>();
     Observer collector = (site, name) -> {
       if (!writtenNames.computeIfAbsent(site.owner(), _ -> findWrittenNames(site)).contains(name)) {
-        unknown.computeIfAbsent(site, _ -> new LinkedHashSet<>()).add(name);
+        skipped.computeIfAbsent(site, _ -> new LinkedHashSet<>()).add(name);
       }
       return false;
     };
+    Set<String> paths = new LinkedHashSet<>();
     try {
       Object value = jackson.read(json, type, false, collector);
-      boolean isClosed = value != null && closed.computeIfAbsent(new Variant(type, value.getClass()), _ -> probe(json, type));
-      return new Codec.Inspection(value, null, paths(json, type, unknown), isClosed);
+      return new Scan(value, null, paths, addPaths(jackson, json, type, skipped, paths));
     } catch (Failure failure) {
       // Jackson reports a record's skipped properties only once it has constructed the record.
-      readLeniently(json, type, collector);
-      return new Codec.Inspection(null, failure.getMessage(), paths(json, type, unknown), probe(json, type));
+      boolean wasRead = readLeniently(jackson, json, type, collector) == null;
+      return new Scan(null, failure.getMessage(), paths, addPaths(jackson, json, type, skipped, paths) && wasRead);
     }
   }
 
@@ -110,7 +135,7 @@ final class JacksonInspector {
   private Set<String> findWrittenNames(Site site) {
     Set<String> names = new HashSet<>();
     Stream<Class<?>> types = site.builder() ? productsOf(site.owner()) : Stream.of(site.owner());
-    types.forEach(type -> names.addAll(jackson.writtenNames(type)));
+    types.forEach(type -> names.addAll(plain.writtenNames(type)));
     return names;
   }
 
@@ -124,7 +149,7 @@ final class JacksonInspector {
     return type.getPackageName().startsWith("java.");
   }
 
-  /** Returns whether Jackson reports a field that is added to the payload. */
+  /** Returns whether the revealing mapper reports a field that is added to the payload. */
   private boolean probe(String json, Type type) {
     Json payload = Json.parse(json);
     if (!payload.isObject()) {
@@ -133,17 +158,17 @@ final class JacksonInspector {
     Map<String, Object> members = new LinkedHashMap<>(payload.members());
     members.put(PROBE, true);
     Set<String> seen = new HashSet<>();
-    readLeniently(Json.of(members).toString(), type, (_, name) -> seen.add(name) && name.equals(PROBE));
+    readLeniently(revealing, Json.of(members).toString(), type, (_, name) -> seen.add(name) && name.equals(PROBE));
     return seen.contains(PROBE);
   }
 
-  private List<String> paths(String json, Type type, Map<Site, Set<String>> unknown) {
-    Set<String> paths = new LinkedHashSet<>();
+  /** Returns false if there are too many sites to look up. */
+  private static boolean addPaths(Jackson jackson, String json, Type type, Map<Site, Set<String>> skipped, Set<String> paths) {
     List<Site> located = new ArrayList<>();
-    unknown.forEach((site, names) -> {
+    skipped.forEach((site, names) -> {
       Site found = site.trail().isEmpty() ? site : located.stream().filter(known -> covers(known, site)).findAny().orElse(null);
       if (found == null && located.size() < MAX_LOOKUPS) {
-        found = locate(json, type, site);
+        found = locate(jackson, json, type, site);
         located.add(found);
       }
       if (found != null) {
@@ -151,14 +176,15 @@ final class JacksonInspector {
         names.forEach(name -> paths.add(prefix + name));
       }
     });
-    return List.copyOf(paths);
+    return located.size() < MAX_LOOKUPS;
   }
 
   /** Replaces the map keys in a site's trail. Only an exception learns, as it unwinds, which objects are maps. */
-  private Site locate(String json, Type type, Site site) {
-    Failure failure = readLeniently(json, type, (other, _) -> other.equals(site));
+  private static Site locate(Jackson jackson, String json, Type type, Site site) {
+    Failure failure = readLeniently(jackson, json, type, (other, _) -> other.equals(site));
     // If a custom deserializer has caught the exception, any name may be a key.
-    List<String> path = failure != null ? failure.path : site.trail().stream().map(step -> step.equals(ELEMENT) ? step : KEY).toList();
+    List<String> path = failure != null && failure != CRASH ? failure.path
+        : site.trail().stream().map(step -> step.equals(ELEMENT) ? step : KEY).toList();
     return new Site(site.owner(), site.builder(), path);
   }
 
@@ -168,14 +194,14 @@ final class JacksonInspector {
         && IntStream.range(0, path.size()).allMatch(i -> path.get(i).equals(KEY) || path.get(i).equals(site.trail().get(i)));
   }
 
-  private @Nullable Failure readLeniently(String json, Type type, Observer observer) {
+  private static @Nullable Failure readLeniently(Jackson jackson, String json, Type type, Observer observer) {
     try {
       jackson.read(json, type, true, observer);
       return null;
     } catch (Failure failure) {
       return failure;
     } catch (RuntimeException e) { // the application's code did not expect a zero, or the probe
-      return null;
+      return CRASH;
     }
   }
 

@@ -86,17 +86,17 @@ public final class Participant {
   record Definition(String name, Map<String, Handler<?>> operations, Map<String, Handler<?>> actions, Map<String, Handler<?>> undos,
       Map<String, Validation> validations, Map<String, Duration> timeouts, Payloads payloads, @Nullable Signatures signatures,
       boolean unsigned) {
-    Fit fitAction(String action, Json payload) {
+    Fit fitAction(String action, Json payload, boolean findDiscarded) {
       Handler<?> handler = Objects.requireNonNull(actions.get(action));
-      return Fit.of(action, payload, handler.payloadType(), payloads, handler.lockFields()::contains);
+      return Fit.of(action, payload, handler.payloadType(), payloads, handler.lockFields()::contains, findDiscarded);
     }
 
     /** The undo's own type only has to decode the payload. The action's type says which fields are unknown. */
     Fit fitUndo(String action, Json payload) {
       Type own = Objects.requireNonNull(undos.get(action)).payloadType();
-      Fit judged = fitAction(action, payload);
+      Fit judged = fitAction(action, payload, false);
       return own.equals(Objects.requireNonNull(actions.get(action)).payloadType()) ? judged
-          : Fit.of(action, payload, own, payloads, _ -> true).withUnknown(judged.unknown());
+          : Fit.of(action, payload, own, payloads, _ -> true, false).withUnknown(judged.unknown());
     }
   }
 

@@ -24,8 +24,9 @@ final class Payloads {
     return (T) (type == Json.class ? json : codec().decode(json.toString(), type));
   }
 
-  Codec.Inspection inspect(Json json, Type type) {
-    return type == Json.class ? new Codec.Inspection(json, null, List.of(), false) : codec().inspect(json.toString(), type);
+  Codec.Inspection inspect(Json json, Type type, boolean findDiscarded) {
+    return type == Json.class ? new Codec.Inspection(json, null, List.of(), false, null)
+        : codec().inspect(json.toString(), type, findDiscarded);
   }
 
   private Codec codec() {

@@ -81,7 +81,7 @@ final class PendingCheck {
     if (!(message ? service.actions() : service.undos()).containsKey(action)) {
       return "this version lacks " + subject;
     }
-    Fit fit = message ? service.fitAction(action, payloads.getFirst()) : service.fitUndo(action, payloads.getFirst());
+    Fit fit = message ? service.fitAction(action, payloads.getFirst(), false) : service.fitUndo(action, payloads.getFirst());
     if (fit.fault() != null) {
       throw fit.fault();
     }

@@ -9,9 +9,7 @@ import java.security.GeneralSecurityException;
 import java.security.MessageDigest;
 import java.time.Duration;
 import java.util.ArrayList;
-import java.util.Arrays;
 import java.util.HashMap;
-import java.util.HashSet;
 import java.util.HexFormat;
 import java.util.LinkedHashMap;
 import java.util.List;
@@ -170,7 +168,7 @@ final class Routes {
       return Fit.undecodable("its \"op\" must be one of " + operations.keySet());
     }
     return Fit.of(name, payload, handler.payloadType(), service.payloads(),
-        path -> path.equals("op") || handler.lockFields().contains(path));
+        path -> path.equals("op") || handler.lockFields().contains(path), false);
   }
 
   private Participant.Response act(Participant.Request request, String name, String phase, byte[] body, Map<String, String> headers)
@@ -196,32 +194,33 @@ final class Routes {
       checkAddressee(request);
     }
     OnMisfit mode = OnMisfit.of(request.headers());
-    Fit found = undo ? service.fitUndo(name, json.get("payload")) : service.fitAction(name, json);
-    Fit fit = found.under(mode == OnMisfit.DECLINE && !undo && isIgnored(request, found) ? OnMisfit.DROP : mode);
+    boolean mayBeUndone = !undo && mode != OnMisfit.DROP && header(request, "Assent-When").isEmpty();
+    String ignored = header(request, "Assent-Ignore-Fields");
+    Fit found = undo ? service.fitUndo(name, json.get("payload")).ignoring(ignored) : service.fitAction(name, json, mayBeUndone);
+    Fit fit = found.under(mode == OnMisfit.DECLINE && found.ignoring(ignored).unknown().isEmpty() ? OnMisfit.DROP : mode);
     if (mode == OnMisfit.DECLINE && fit.isMisfit()) {
       return Fit.decline(List.of(fit));
     }
     Participant.Response response = handler.external() ? external(request, handler, fit, undo ? json.get("result") : Json.NULL)
         : inDatabase(request, phase, undoable, handler, fit, body);
     if (!undo && response.status() == 200) {
-      reportFields(mode, found, headers);
+      reportFields(mode, found, mayBeUndone, headers);
     }
     return response;
   }
 
-  /** Returns whether the coordinator has found that no instance knows a message's unknown fields. */
-  private static boolean isIgnored(Participant.Request request, Fit fit) {
-    return fit.unknown().isEmpty()
-        || new HashSet<>(Arrays.asList(header(request, "Assent-Ignore-Fields").split(","))).containsAll(fit.unknown());
-  }
-
-  /** Under REFUSE, only a duplicate succeeds with unknown fields, and the instance that ran its first attempt may have known them. */
-  private static void reportFields(OnMisfit mode, Fit fit, Map<String, String> headers) {
-    if (mode != OnMisfit.DROP && fit.closed()) {
+  /** With {@code Assent-Fields}, the undo waits for a version that knows every field but the dropped ones, so their list must be whole. */
+  private static void reportFields(OnMisfit mode, Fit fit, boolean mayBeUndone, Map<String, String> headers) {
+    // Under REFUSE, only a duplicate succeeds with unknown fields, and the instance that ran its first attempt may have known them.
+    String dropped = mayBeUndone ? fit.allDiscarded() : mode == OnMisfit.REFUSE ? "" : fit.dropped();
+    if (dropped == null || mayBeUndone && !fit.checked()) {
+      return;
+    }
+    if (mode != OnMisfit.DROP && fit.checked()) {
       headers.put("Assent-Fields", "checked");
     }
-    if (mode != OnMisfit.REFUSE && !fit.unknown().isEmpty()) {
-      headers.put("Assent-Dropped-Fields", fit.dropped());
+    if (!dropped.isEmpty()) {
+      headers.put("Assent-Dropped-Fields", dropped);
     }
   }
 
@@ -281,8 +280,8 @@ final class Routes {
   private Participant.Response validate(Participant.Request request, String name, Json payload) throws Denial {
     checkAddressee(request);
     Participant.Validation validation = service.validations().get(name);
-    Fit action = service.fitAction(name, payload).under(OnMisfit.DROP);
-    Fit own = validation == null ? action : Fit.of(name, payload, validation.payloadType(), service.payloads(), _ -> true);
+    Fit action = service.fitAction(name, payload, false).under(OnMisfit.DROP);
+    Fit own = validation == null ? action : Fit.of(name, payload, validation.payloadType(), service.payloads(), _ -> true, false);
     if (OnMisfit.of(request.headers()) == OnMisfit.DECLINE && (action.isMisfit() || own.isMisfit())) {
       return Fit.decline(List.of(action, own));
     }

@@ -20,6 +20,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
+import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.Test;
 
 /** Which fields each version of Jackson must report as unknown, and which it must not. */
@@ -31,15 +32,18 @@ abstract class InspectionCases {
   }
 
   Codec.Inspection inspect(Class<?> type, String json) {
-    return codec.inspect(json.replace('\'', '"'), type);
+    Codec.Inspection found = codec.inspect(json.replace('\'', '"'), type, true);
+    Codec.Inspection quick = codec.inspect(json.replace('\'', '"'), type, false);
+    assertEquals(quick, new Codec.Inspection(quick.value(), found.error(), found.unknownFields(), found.checked(), null));
+    return found;
   }
 
-  void closed(Class<?> type, String json, String... unknown) {
-    assertTrue(decodes(type, json, unknown).closed(), type + " is open");
+  void checked(Class<?> type, String json, String... unknown) {
+    assertTrue(decodes(type, json, unknown).checked(), type + " is not checked");
   }
 
-  void open(Class<?> type, String json, String... unknown) {
-    assertFalse(decodes(type, json, unknown).closed(), type + " is closed");
+  void unchecked(Class<?> type, String json, String... unknown) {
+    assertFalse(decodes(type, json, unknown).checked(), type + " is checked");
   }
 
   private Codec.Inspection decodes(Class<?> type, String json, String... unknown) {
@@ -66,11 +70,11 @@ abstract class InspectionCases {
 
   @Test
   void fieldsAreFoundAtAnyDepth() {
-    closed(Derived.class, "{'x':1,'count':1,'note':'n','y':null,'line':{'sku':'a','z':{'deep':1}}}", "x", "line.z");
-    closed(Order.class, "{'first':{'x':1,'sku':'a'},'others':[{'sku':'a'},{'sku':'b','x':[1]}],'shelves':{'1':[{'x':1}],'2':[{'y':{}}]},"
+    checked(Derived.class, "{'x':1,'count':1,'note':'n','y':null,'line':{'sku':'a','z':{'deep':1}}}", "x", "line.z");
+    checked(Order.class, "{'first':{'x':1,'sku':'a'},'others':[{'sku':'a'},{'sku':'b','x':[1]}],'shelves':{'1':[{'x':1}],'2':[{'y':{}}]},"
         + "'box':{'content':{'x':1}},'next':{'next':{'x':1,'y':null}}}",
         "first.x", "others[].x", "shelves.*[].x", "shelves.*[].y", "box.content.x", "next.next.x");
-    open(Line[].class, "[{'sku':'a','x':1}]", "[].x");
+    unchecked(Line[].class, "[{'sku':'a','x':1}]", "[].x");
   }
 
   record Renamed(@JsonProperty("total_cents") @JsonAlias("total") long cents, @JsonIgnore String cache,
@@ -85,10 +89,10 @@ abstract class InspectionCases {
 
   @Test
   void namesThatTheTypeStatesOrWritesAreKnown() {
-    closed(Renamed.class, "{'total':1,'cache':'c','id':'i'}");
-    closed(Renamed.class, "{'total_cents':1,'x':1}", "x");
-    closed(Computed.class, codec.encode(new Computed(0)));
-    closed(Computed.class, "{'cents':1,'free':false,'legacy':1,'x':1}", "x");
+    checked(Renamed.class, "{'total':1,'cache':'c','id':'i'}");
+    checked(Renamed.class, "{'total_cents':1,'x':1}", "x");
+    checked(Computed.class, codec.encode(new Computed(0)));
+    checked(Computed.class, "{'cents':1,'free':false,'legacy':1,'x':1}", "x");
   }
 
   @JsonIgnoreProperties(ignoreUnknown = true)
@@ -112,13 +116,14 @@ abstract class InspectionCases {
 
   @Test
   void typeThatStatesItsPolicyIsOpenAtThatLevel() {
-    open(Lenient.class, "{'x':1,'line':{'y':1}}", "line.y");
-    closed(Partly.class, "{'loose':{'x':1},'strict':{'x':1},'any':{'x':1}}", "strict.x");
-    for (Class<?> type : List.of(Map.class, Object.class, Collecting.class, Delegating.class)) {
-      open(type, "{'x':{'y':1}}");
+    checked(Lenient.class, "{'x':1,'line':{'y':1}}", "line.y");
+    checked(Partly.class, "{'loose':{'x':1},'strict':{'x':1},'any':{'x':1}}", "strict.x");
+    for (Class<?> type : List.of(Map.class, Object.class, Delegating.class)) {
+      unchecked(type, "{'x':{'y':1}}");
     }
+    checked(Collecting.class, "{'x':{'y':1}}");
     assertEquals(Map.of("x", 1), ((Collecting) inspect(Collecting.class, "{'x':1}").value()).rest);
-    open(String.class, "'text'");
+    unchecked(String.class, "'text'");
   }
 
   static class Flat {
@@ -141,9 +146,9 @@ abstract class InspectionCases {
   @Test
   void unwrappedPropertiesAreKnown() {
     String known = "'count':1,'a_count':2,'sku':'s','cents':0,'free':true,'total':1";
-    boolean isClosed = decodes(Flat.class, "{" + known + "}").closed(); // only in newer versions of Jackson 3
-    assertEquals(isClosed ? List.of("x") : List.of(), inspect(Flat.class, "{" + known + ",'x':1}").unknownFields());
-    open(FlatCollecting.class, "{'x':1}");
+    boolean isChecked = decodes(Flat.class, "{" + known + "}").checked(); // only in newer versions of Jackson 3
+    assertEquals(isChecked ? List.of("x") : List.of(), inspect(Flat.class, "{" + known + ",'x':1}").unknownFields());
+    unchecked(FlatCollecting.class, "{'x':1}");
   }
 
   @JsonTypeInfo(use = JsonTypeInfo.Id.NAME, property = "kind", visible = true)
@@ -169,12 +174,45 @@ abstract class InspectionCases {
 
   @Test
   void polymorphicTypeIsJudgedByItsSubtype() {
-    closed(Method.class, "{'kind':'card','number':'1'}");
-    open(Method.class, "{'kind':'voucher','x':1}");
-    closed(Method.class, "{'x':1,'extras':{'key':{'y':1}},'kind':'card','code':'c'}", "x", "extras.*.y", "code");
-    closed(Shape.class, "{'x':1,'side':1}", "x");
-    closed(Mixed.class, "{'methods':[{'x':1,'kind':'card'},{'y':1,'kind':'voucher'}],'shape':{'radius':1,'x':1},"
+    checked(Method.class, "{'kind':'card','number':'1'}");
+    checked(Method.class, "{'kind':'voucher','x':1}");
+    checked(Method.class, "{'x':1,'extras':{'key':{'y':1}},'kind':'card','code':'c'}", "x", "extras.*.y", "code");
+    checked(Shape.class, "{'x':1,'side':1}", "x");
+    checked(Mixed.class, "{'methods':[{'x':1,'kind':'card'},{'y':1,'kind':'voucher'}],'shape':{'radius':1,'x':1},"
         + "'detail':{'sku':'a','x':1},'type':'line'}", "methods[].x", "shape.x", "x"); // Jackson's path omits "detail"
+  }
+
+  record Parcel(Map<String, List<Lenient>> boxes, @JsonIgnoreProperties(ignoreUnknown = true) List<Line> lines, Collecting rest) {}
+
+  private void discards(Class<?> type, String json, String... discarded) {
+    assertEquals(Set.of(discarded), Set.copyOf(inspect(type, json).discardedFields()), json);
+  }
+
+  @Test
+  void discardedFieldsAreFoundAtAnyDepth() {
+    discards(Lenient.class, "{'x':{'deep':1},'y':null,'line':{'unknown':1}}", "x");
+    discards(Partly.class, "{'loose':{'x':1},'strict':{'x':1},'any':{'x':1}}", "loose.x");
+    discards(Parcel.class, "{'boxes':{'a':[{'x':1}],'b':[{},{'y':1}]},'lines':[{'x':1}],'rest':{'x':1}}",
+        "boxes.*[].x", "boxes.*[].y", "lines[].x");
+    discards(Method.class, "{'x':1,'kind':'voucher','y':1}", "x", "y");
+    discards(Collecting.class, "{'x':1}");
+    assertNull(inspect(Parcel.class, "{'boxes':1,'lines':[{'x':1}]}").discardedFields());
+  }
+
+  record Counted(String name) {
+    static final AtomicInteger DECODINGS = new AtomicInteger();
+
+    Counted {
+      DECODINGS.incrementAndGet();
+    }
+  }
+
+  @Test
+  void payloadThatFitsIsDecodedOnce() {
+    checked(Counted.class, "{'name':'first'}");
+    Counted.DECODINGS.set(0);
+    assertEquals(List.of(), codec.inspect("{\"name\":\"second\"}", Counted.class, true).discardedFields());
+    assertEquals(1, Counted.DECODINGS.get());
   }
 
   record Priced(long cents, Map<String, Computed> parts) {}

@@ -25,8 +25,8 @@ class Jackson3InspectionTest extends InspectionCases {
 
   @Test
   void namingStrategiesApply() {
-    closed(Snake.class, "{'card_number':'1','cardNumber':'1'}", "cardNumber");
-    closed(Kebab.class, "{'card-number':'1'}");
+    checked(Snake.class, "{'card_number':'1','cardNumber':'1'}", "cardNumber");
+    checked(Kebab.class, "{'card-number':'1'}");
   }
 
   @JsonDeserialize(builder = Built.Builder.class)
@@ -57,7 +57,7 @@ class Jackson3InspectionTest extends InspectionCases {
 
   @Test
   void builderStandsForItsProduct() {
-    closed(Built.class, "{'empty':false,'x':1,'line':{'y':1}}", "x", "line.y");
+    checked(Built.class, "{'empty':false,'x':1,'line':{'y':1}}", "x", "line.y");
   }
 
   @JsonDeserialize(using = Splitter.class)
@@ -74,9 +74,9 @@ class Jackson3InspectionTest extends InspectionCases {
   record Outer(Split split, JsonNode tree) {}
 
   @Test
-  void treeIsOpenAlsoInACustomDeserializer() {
-    open(JsonNode.class, "{'x':1}");
-    open(Split.class, "{'sku':'a','card_number':'1'}");
-    closed(Outer.class, "{'split':{'sku':'a','card_number':'1'},'tree':{'y':1},'x':1}", "x");
+  void treeIsUncheckedAlsoInACustomDeserializer() {
+    unchecked(JsonNode.class, "{'x':1}");
+    unchecked(Split.class, "{'sku':'a','card_number':'1'}");
+    checked(Outer.class, "{'split':{'sku':'a','card_number':'1'},'tree':{'y':1},'x':1}", "x");
   }
 }

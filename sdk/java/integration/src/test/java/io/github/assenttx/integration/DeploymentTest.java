@@ -1,10 +1,12 @@
 package io.github.assenttx.integration;
 
 import static io.github.assenttx.integration.Await.failure;
+import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import com.fasterxml.jackson.annotation.JsonIgnoreProperties;
 import com.sun.net.httpserver.HttpServer;
 import com.zaxxer.hikari.HikariDataSource;
 import io.github.assenttx.AbortedException;
@@ -24,6 +26,9 @@ import io.github.assenttx.spring.AssentOperation;
 import io.github.assenttx.spring.AssentUndo;
 import io.github.assenttx.spring.Deployment;
 import io.github.assenttx.test.TestCoordinator;
+import java.io.ByteArrayInputStream;
+import java.io.IOException;
+import java.io.InputStream;
 import java.lang.reflect.Type;
 import java.net.InetSocketAddress;
 import java.sql.Connection;
@@ -32,6 +37,7 @@ import java.sql.SQLException;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
+import java.util.TreeMap;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
@@ -39,6 +45,8 @@ import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.stream.Collectors;
+import java.util.stream.IntStream;
 import java.util.stream.Stream;
 import javax.sql.DataSource;
 import org.junit.jupiter.api.AutoClose;
@@ -46,6 +54,7 @@ import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.boot.ApplicationRunner;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
@@ -205,6 +214,42 @@ class DeploymentTest {
     } finally {
       payments.responds.countDown();
     }
+  }
+
+  @JsonIgnoreProperties(ignoreUnknown = true)
+  record Purchase(Payment payment) {}
+
+  /** Calls an external action whose type is {@link Purchase}, and returns the status and the two headers about fields. */
+  private static String call(Participant participant, String phase, String body, String... headers) throws IOException {
+    Map<String, String> sent = new TreeMap<>(String.CASE_INSENSITIVE_ORDER);
+    sent.put("Content-Type", "application/json");
+    sent.put("Idempotency-Key", "0197b0c4-8000-7abc-8000-000000000001/1/" + phase);
+    Stream.of(headers).map(header -> header.split(": ")).forEach(pair -> sent.put("Assent-" + pair[0], pair[1]));
+    InputStream json = new ByteArrayInputStream(body.replace('\'', '"').getBytes(UTF_8));
+    StringBuilder seen = new StringBuilder();
+    participant.handle(new Participant.Request("POST", "/actions/buy/" + phase, null, sent::get, json, true), (response, got) ->
+        seen.append(response.status() + " " + got.get("Assent-Fields") + " " + got.get("Assent-Dropped-Fields")));
+    return seen.toString();
+  }
+
+  @ParameterizedTest
+  @CsvSource({"decline, 421", "refuse, 500"})
+  void undoIgnoresOnlyTheFieldsThatItsActionDiscarded(String mode, int misfit) throws Exception {
+    Participant shop = Participant.builder("fields", database()).externalAction("buy", Purchase.class, (_, _) -> "bought")
+        .externalUndo("buy", Refund.class, (_, _) -> {}).build();
+    String instruction = "On-Misfit: " + mode;
+    String extra = "{'a':1,'b':1,'c':1,'d':1,'e':1,'f':1,'g':null}";
+    assertEquals("200 checked a,b,c,d,e,f", call(shop, "do", extra, instruction));
+    assertEquals("200 checked null", call(shop, "do", "{}", instruction));
+    assertEquals("200 checked null", call(shop, "do", extra, instruction, "When: after_commit"));
+    assertEquals("200 null null", call(shop, "do", extra, "When: after_commit"));
+    String tooMany = IntStream.range(0, 300).mapToObj(i -> "'field" + i + "':1").collect(Collectors.joining(",", "{", "}"));
+    assertEquals("200 null null", call(shop, "do", tooMany, instruction));
+
+    String undo = "{'payload':{'payment':{'x':1,'y':1}}}";
+    assertEquals(misfit + " null null", call(shop, "undo", undo, instruction, "Ignore-Fields: payment.x,pay"));
+    assertEquals("200 null null", call(shop, "undo", undo, instruction, "Ignore-Fields: payment.x,payment.y"));
+    assertEquals("200 null null", call(shop, "undo", undo, instruction, "Ignore-Fields: payment"));
   }
 
   @Test
