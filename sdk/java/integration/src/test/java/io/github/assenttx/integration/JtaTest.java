@@ -430,8 +430,9 @@ class JtaTest {
     pools.get(AUDIT).database.query("""
         CREATE EXTENSION postgres_fdw;
         CREATE SERVER orders FOREIGN DATA WRAPPER postgres_fdw OPTIONS (host '%s', port '%d', dbname '%s');
-        CREATE USER MAPPING FOR CURRENT_USER SERVER orders;
-        CREATE FOREIGN TABLE part (item int) SERVER orders""".formatted(remote.getHost(), remote.getPort(), remote.getPath().substring(1)));
+        CREATE USER MAPPING FOR CURRENT_USER SERVER orders OPTIONS (user '%s');
+        CREATE FOREIGN TABLE part (item int) SERVER orders"""
+        .formatted(remote.getHost(), remote.getPort(), remote.getPath().substring(1), remote.getUserInfo().split(":")[0]));
     try (Log log = new Log()) {
       failure(HeuristicMixedException.class, "audit has refused a write", () -> commit(() -> {
         insert(LEDGER);
