@@ -72,17 +72,13 @@ record Fit(String handler, @Nullable Object value, @Nullable String error, @Null
     return new Fit(handler, value, error, fault, tokens, checked, discarded);
   }
 
-  /** Returns the fit without the unknown fields that a value of {@code Assent-Ignore-Fields} lists, or that lie within those. */
+  /** Returns the fit without the unknown fields that a value of {@code Assent-Ignore-Fields} lists. */
   Fit ignoring(String header) {
     if (unknown.isEmpty() || header.isEmpty()) {
       return this;
     }
     List<String> ignored = List.of(header.split(","));
-    return withUnknown(unknown.stream().filter(token -> ignored.stream().noneMatch(outer -> isWithin(token, outer))).toList());
-  }
-
-  private static boolean isWithin(String token, String outer) {
-    return token.equals(outer) || token.startsWith(outer + ".") || token.startsWith(outer + "[]");
+    return withUnknown(unknown.stream().filter(token -> !ignored.contains(token)).toList());
   }
 
   /** Returns the fit by which a call is judged. */

@@ -247,9 +247,8 @@ class DeploymentTest {
     assertEquals("200 null null", call(shop, "do", tooMany, instruction));
 
     String undo = "{'payload':{'payment':{'x':1,'y':1}}}";
-    assertEquals(misfit + " null null", call(shop, "undo", undo, instruction, "Ignore-Fields: payment.x,pay"));
+    assertEquals(misfit + " null null", call(shop, "undo", undo, instruction, "Ignore-Fields: payment.x,payment"));
     assertEquals("200 null null", call(shop, "undo", undo, instruction, "Ignore-Fields: payment.x,payment.y"));
-    assertEquals("200 null null", call(shop, "undo", undo, instruction, "Ignore-Fields: payment"));
   }
 
   @Test
