@@ -233,19 +233,25 @@ func TestResolveRunsOrDropsHeldActions(t *testing.T) {
 	}
 }
 
-func TestIdempotencyKeyIsFreedEvenAfterAPlainResolve(t *testing.T) {
-	t.Parallel()
-	brief := shard.DefaultConfig()
-	brief.DoubtUs = 1000
-	w := newWorldOf(t, brief, 1)
+// blockKey returns a transaction whose doubted action blocks the key order/1. The world needs a short DoubtUs.
+func (w *world) blockKey() string {
 	pay := w.service("pay")
 	pay.answers.Store("/do", func(first http.ResponseWriter) {
 		pay.answer("do", 422, `{"error":"declined"}`)
 		first.WriteHeader(http.StatusServiceUnavailable)
 	})
 	order := wire.Submission{IdempotencyKey: "order/1", Operations: []wire.Operation{{Service: "pay", Action: "book", Payload: []byte(`{}`)}}}
-	id := testkit.Value(w.Submit(t.Context(), order))(t).ID
+	id := testkit.Value(w.Submit(w.t.Context(), order))(w.t).ID
 	w.reach(id, "hazard")
+	return id
+}
+
+func TestIdempotencyKeyIsFreedEvenAfterAPlainResolve(t *testing.T) {
+	t.Parallel()
+	brief := shard.DefaultConfig()
+	brief.DoubtUs = 1000
+	w := newWorldOf(t, brief, 1)
+	id := w.blockKey()
 	b := newTab(t)
 	b.open(w.console + "transaction?id=" + id)
 	b.use("Resolve…")

@@ -66,7 +66,10 @@ func (b *tab) explore(root string, reached map[string]bool) {
 // A new form needs a link, and a state here in which that link appears.
 func TestEveryFormIsReachedFromTheFirstPage(t *testing.T) {
 	t.Parallel()
-	troubled := newWorldOf(t, withoutLeases(), 4)
+	limits := withoutLeases()
+	limits.DoubtUs = 1000
+	troubled := newWorldOf(t, limits, 4)
+	troubled.blockKey()
 	troubled.instances("pods")
 	troubled.service("stock").answer("commit", 409, `{"outcome":"rolled_back"}`)
 	troubled.submit("hazard", op("stock", "k"))
