@@ -107,6 +107,9 @@ func testFinishKeepsFields(t *testing.T, db *sql.DB, dialect participant.Dialect
 			body := fmt.Sprintf(`{"transaction":%q,"branch":1,"service":"ledger","cluster":%q,"phase":%q}`, tx, cluster, phase)
 			w := post(t, v1, "/"+phase, body)
 			if c.waits {
+				if w.Header().Get("Connection") != "close" {
+					t.Error("the retry would reach the same version behind a load balancer")
+				}
 				if w.Code != http.StatusInternalServerError || !strings.Contains(w.Body.String(), "take does not know 'spares'") || finished != nil {
 					t.Errorf("%s: the old version's %s got %d %s, and ran for %q", c.name, phase, w.Code, w.Body, finished)
 					continue

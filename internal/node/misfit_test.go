@@ -28,7 +28,7 @@ type billing struct {
 }
 
 // A billingVersion knows the fields of its name, one for each letter. With a "?", it predates the rules for misfits.
-// With a "*", it drops other fields on purpose. With a "!", its responses are lost.
+// With a "*", it drops other fields on purpose. With a "!", its responses are lost. Nobody can decode the field "#".
 type billingVersion struct {
 	*billing
 	name string
@@ -61,6 +61,9 @@ func (v billingVersion) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set(rm.FieldsHeader, rm.FieldsChecked)
 		w.Header().Set(rm.DroppedFieldsHeader, strings.Join(unknown, ","))
 		fmt.Fprint(w, success)
+	case mode == rm.Decline && declined[0] == "#":
+		w.WriteHeader(http.StatusMisdirectedRequest)
+		fmt.Fprint(w, `{"unknown_fields":[]}`)
 	case mode == rm.Decline:
 		response = "declined"
 		w.WriteHeader(http.StatusMisdirectedRequest)
@@ -220,6 +223,12 @@ func TestChargeWithALostResponseWaitsForAVersionThatKnowsItsFields(t *testing.T)
 	b.awaitError(id, "does not know b")
 	replace("ab")
 	b.reaches(id, "committed: done")
+
+	replace("a!")
+	id = b.submit(billed("charge", "a#"))
+	b.awaitError(id, "status 502")
+	replace("a")
+	b.reaches(id, "aborting ACTION_REFUSED: doubted")
 }
 
 func TestDefaultTimeoutAllowsForSlowActions(t *testing.T) {

@@ -45,7 +45,7 @@ export interface Findings {
 
 /** The part of zod's definition of a type that its `override` option documents. */
 interface ZodType {
-  _zod: { def: { type: string; in?: ZodType } };
+  _zod: { def: { type: string; in?: ZodType; checks?: { _zod: { def: { check: string } } }[] } };
 }
 
 export class Shape {
@@ -156,9 +156,10 @@ export class Shape {
 
 /** Corrects the JSON Schema of one of zod's types. */
 function describeZodType({ zodSchema, jsonSchema }: { zodSchema: ZodType; jsonSchema: JsonSchema }): void {
-  const { type, in: first } = zodSchema["_zod"].def;
+  const { type, in: first, checks } = zodSchema["_zod"].def;
   if (ZOD_SCALARS.has(type)) jsonSchema.type ??= "null";
-  if (type !== "pipe" && type !== "catch") return;
+  const overwrites = checks?.some((check) => check["_zod"].def.check === "overwrite");
+  if (type !== "pipe" && type !== "catch" && !overwrites) return;
   if (!isScalar(jsonSchema)) jsonSchema[RESHAPES] = true;
   // Zod describes `preprocess` by the schema that follows it, although its function may read any field.
   if (first?.["_zod"].def.type === "transform") for (const keyword of Object.keys(jsonSchema)) delete jsonSchema[keyword];

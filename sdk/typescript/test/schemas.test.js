@@ -48,6 +48,7 @@ const CASES = {
   "a union whose first option wins": [z.union([a, a.extend(b.shape)]), { a: 1, b: 1 }, ["b"]],
   "a union whose wider option wins": [z.union([a.extend(b.shape), a]), { a: 1, b: 1 }, []],
   "a union with an open option": [z.union([z.looseObject(b.shape), a]), { b: 1, x: 1 }, []],
+  "a union that is overwritten": [wider.overwrite((value) => ({ a: value.a + value.b })), { a: 1, b: 1 }, []],
   "a union with a transform": [z.union([a.extend(b.shape).transform(sum), a]), { a: 1, b: 1, x: 1 }, ["x"]],
   "a union beside a transform": [
     z.object({ u: either, l: z.array(z.int()).transform((list) => list.toSorted()) }),

@@ -40,6 +40,7 @@ func TestSlowChargesStarveNoOtherActionAndNeverStartTooLate(t *testing.T) {
 		}
 		for range 3 {
 			do("charge", 40*time.Second, 0)
+			time.Sleep(time.Millisecond)
 		}
 		late, patient, quick := do("charge", 40*time.Second, 0), do("charge", time.Minute+time.Second, 0), do("points", 10*time.Second, 0)
 		synctest.Wait()
@@ -49,14 +50,16 @@ func TestSlowChargesStarveNoOtherActionAndNeverStartTooLate(t *testing.T) {
 		if r := <-late; !r.Undelivered {
 			t.Errorf("a charge was sent with 10 s left: %+v", r)
 		}
-		if r := <-patient; r.Kind != rm.Executed {
-			t.Errorf("a charge was not sent with 31 s left: %+v", r)
-		}
+		time.Sleep(time.Second)
 		if r := <-do("charge", 10*time.Second, 1); !r.Undelivered {
 			t.Errorf("the retry of an unsent charge was sent with 10 s left: %+v", r)
 		}
-		if r := <-do("charge", 10*time.Second, 0); r.Kind != rm.Executed {
-			t.Errorf("a first attempt that finds a free slot was not sent: %+v", r)
+		if r := <-patient; r.Kind != rm.Executed {
+			t.Errorf("a charge was not sent with 31 s left: %+v", r)
+		}
+		synctest.Wait()
+		if r := <-do("charge", 10*time.Second, 1); r.Kind != rm.Executed {
+			t.Errorf("a charge was not sent, although no other could show that the provider has recovered: %+v", r)
 		}
 	})
 }

@@ -76,8 +76,9 @@ func (q *Queue) afterDeclines(j *job, declines []decline, n int) rm.Result {
 			}
 		}
 	}
-	if c := j.call; c.Phase == rm.Do && c.IsExternal() && c.MayHaveRun {
+	if c := j.call; c.Phase == rm.Do && c.IsExternal() && c.MayHaveRun && len(best.unknown) > 0 {
 		// A refusal would say nothing about the earlier attempt, so the call waits for a version that can ask the provider.
+		// A payload that cannot be decoded does not wait, because there may never be such a version.
 		return rm.Result{Reason: best.reason, Cause: best.cause, Responded: true}
 	}
 	j.attempt.Terms = Terms{OnMisfit: j.call.LastResort(), IgnoreFields: j.call.Dropped}

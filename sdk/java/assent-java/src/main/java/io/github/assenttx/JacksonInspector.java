@@ -107,8 +107,8 @@ final class JacksonInspector {
     List<String> discarded = all == null || !all.complete() ? null
         : all.skipped().stream().filter(path -> !own.skipped().contains(path)).toList();
     Object value = own.value();
-    boolean isChecked = value == null ? probe(json, type) || collecting.contains(type)
-        : checked.computeIfAbsent(new Variant(type, value.getClass()), _ -> probe(json, type) || collecting.contains(value.getClass()));
+    boolean isChecked = hasObject(json) && (value == null ? probe(json, type) || collecting.contains(type)
+        : checked.computeIfAbsent(new Variant(type, value.getClass()), _ -> probe(json, type) || collecting.contains(value.getClass())));
     return new Codec.Inspection(value, own.error(), List.copyOf(own.skipped()), isChecked, discarded);
   }
 
@@ -151,15 +151,24 @@ final class JacksonInspector {
 
   /** Returns whether the revealing mapper reports a field that is added to the payload. */
   private boolean probe(String json, Type type) {
-    Json payload = Json.parse(json);
-    if (!payload.isObject()) {
-      return false;
-    }
-    Map<String, Object> members = new LinkedHashMap<>(payload.members());
-    members.put(PROBE, true);
     Set<String> seen = new HashSet<>();
-    readLeniently(revealing, Json.of(members).toString(), type, (_, name) -> seen.add(name) && name.equals(PROBE));
+    readLeniently(revealing, withProbe(Json.parse(json)).toString(), type, (_, name) -> seen.add(name) && name.equals(PROBE));
     return seen.contains(PROBE);
+  }
+
+  /** Adds the probe to an object, or to the objects in an array. */
+  private static Json withProbe(Json value) {
+    if (!value.isObject()) {
+      return value.elements().isEmpty() ? value : Json.of(value.elements().stream().map(JacksonInspector::withProbe).toList());
+    }
+    Map<String, Object> members = new LinkedHashMap<>(value.members());
+    members.put(PROBE, true);
+    return Json.of(members);
+  }
+
+  /** A payload without an object, such as an empty list, says nothing about its type. */
+  private static boolean hasObject(String json) {
+    return json.indexOf('{') >= 0;
   }
 
   /** Returns false if there are too many sites to look up. */

@@ -74,7 +74,8 @@ abstract class InspectionCases {
     checked(Order.class, "{'first':{'x':1,'sku':'a'},'others':[{'sku':'a'},{'sku':'b','x':[1]}],'shelves':{'1':[{'x':1}],'2':[{'y':{}}]},"
         + "'box':{'content':{'x':1}},'next':{'next':{'x':1,'y':null}}}",
         "first.x", "others[].x", "shelves.*[].x", "shelves.*[].y", "box.content.x", "next.next.x");
-    unchecked(Line[].class, "[{'sku':'a','x':1}]", "[].x");
+    unchecked(Line[].class, "[]");
+    checked(Line[].class, "[{'sku':'a','x':1}]", "[].x");
   }
 
   record Renamed(@JsonProperty("total_cents") @JsonAlias("total") long cents, @JsonIgnore String cache,
