@@ -64,8 +64,8 @@ class AssentJtaAutoConfiguration {
   @Bean
   @Primary
   @ConditionalOnMissingBean(name = "transactionManager")
-  AssentJtaTransactionManager transactionManager(JtaManager jta, NamedDatabases databases, BeanFactory beans) {
-    AssentJtaTransactionManager manager = new AssentJtaTransactionManager(jta, databases);
+  AssentJtaTransactionManager transactionManager(JtaManager jta, BeanFactory beans) {
+    AssentJtaTransactionManager manager = new AssentJtaTransactionManager(jta);
     for (String name : CUSTOMIZERS) { // which apply spring.transaction.* and the beans that are listeners
       if (AssentAutoConfiguration.isPresent(name)) {
         Class<?> type = ClassUtils.resolveClassName(name, getClass().getClassLoader());

@@ -8,6 +8,7 @@ import jakarta.transaction.SystemException;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 import org.springframework.transaction.TransactionDefinition;
+import org.springframework.transaction.TransactionException;
 import org.springframework.transaction.UnexpectedRollbackException;
 import org.springframework.transaction.jta.JtaTransactionManager;
 import org.springframework.transaction.jta.JtaTransactionObject;
@@ -33,10 +34,10 @@ class AssentJtaTransactionManager extends JtaTransactionManager implements Resou
   private final JtaManager jta;
   private final JtaIsolation isolation;
 
-  AssentJtaTransactionManager(JtaManager jta, NamedDatabases databases) {
+  AssentJtaTransactionManager(JtaManager jta) {
     super(jta, jta);
     this.jta = jta;
-    this.isolation = new JtaIsolation(jta, databases);
+    this.isolation = new JtaIsolation(jta);
   }
 
   /** Returns the check of the JTA transaction that begins now, with or without Spring, or null if that transaction may write. */
@@ -70,12 +71,13 @@ class AssentJtaTransactionManager extends JtaTransactionManager implements Resou
   /** Spring calls this for each scope, also for one that joins a transaction. */
   @Override
   protected void prepareSynchronization(DefaultTransactionStatus status, TransactionDefinition definition) {
-    if (status.hasTransaction() && !status.isNewTransaction()) {
-      isolation.join(definition.getIsolationLevel());
+    int level = definition.getIsolationLevel();
+    if (level != TransactionDefinition.ISOLATION_DEFAULT && status.hasTransaction() && !status.isNewTransaction()) {
+      isolation.join(level, HAS_JMS && JmsListenerMethods.includes(definition.getName()));
     }
     super.prepareSynchronization(status, definition);
     if (HAS_JMS && status.isNewSynchronization()) {
-      TransactionSynchronizationManager.registerSynchronization(new JmsSessions());
+      TransactionSynchronizationManager.registerSynchronization(new JmsSessions(status.hasTransaction()));
     }
   }
 
@@ -93,10 +95,15 @@ class AssentJtaTransactionManager extends JtaTransactionManager implements Resou
       @Override
       public void beforeCommit(boolean readOnly) {
         replaceHooks(hooks);
-        CommitSteps.run(() -> {
-          TransactionSynchronizationUtils.triggerBeforeCommit(readOnly);
-          jta.runCallbacks(TransactionSynchronizationUtils::triggerFlush);
-        });
+        try {
+          CommitSteps.run(() -> {
+            TransactionSynchronizationUtils.triggerBeforeCommit(readOnly);
+            jta.runCallbacks(TransactionSynchronizationUtils::triggerFlush);
+          });
+        } catch (TransactionException e) { // Spring would take it for a failed commit, and leave the transaction on its thread
+          doRollback(status);
+          throw e;
+        }
       }
     }));
   }

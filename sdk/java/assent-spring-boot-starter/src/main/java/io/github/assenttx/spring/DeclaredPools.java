@@ -13,6 +13,7 @@ import org.apache.ibatis.session.SqlSessionFactory;
 import org.jspecify.annotations.Nullable;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.jdbc.core.namedparam.NamedParameterJdbcTemplate;
+import org.springframework.jdbc.core.simple.JdbcClient;
 import org.springframework.jdbc.support.JdbcAccessor;
 
 /**
@@ -37,10 +38,16 @@ final class DeclaredPools {
     addAll(DataSource.class, source -> source);
     databases.excludedSources().forEach(this::add); // another library's wrapper may hide a router's targets
     addAll(JdbcAccessor.class, JdbcAccessor::getDataSource);
-    addAll(NamedParameterJdbcTemplate.class, named -> named.getJdbcOperations() instanceof JdbcAccessor jdbc ? jdbc.getDataSource() : null);
+    addAll(NamedParameterJdbcTemplate.class, DeclaredPools::sourceOfNamed);
+    addAll(JdbcClient.class, client -> sourceOfNamed(PrivateMembers.JDBC_CLIENT.read(client)));
     if (HAS_MYBATIS) {
       MyBatis.addTo(this);
     }
+  }
+
+  private static @Nullable DataSource sourceOfNamed(@Nullable Object template) {
+    return template instanceof NamedParameterJdbcTemplate named && named.getJdbcOperations() instanceof JdbcAccessor jdbc
+        ? jdbc.getDataSource() : null;
   }
 
   private <T> void addAll(Class<T> type, Function<T, @Nullable DataSource> sourceOf) {

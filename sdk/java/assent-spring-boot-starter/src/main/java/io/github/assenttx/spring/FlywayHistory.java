@@ -59,7 +59,7 @@ final class FlywayHistory implements BeanPostProcessor {
   private static void createOnPostgres(Configuration settings, Connection connection) throws SQLException {
     String home = home(settings, connection.getSchema());
     DataSource single = new SingleConnectionDataSource(connection, true);
-    JdbcTemplate jdbc = new JdbcTemplate(single);
+    JdbcTemplate jdbc = belowPool(connection);
     new TransactionTemplate(new JdbcTransactionManager(single)).executeWithoutResult(status -> {
       // Instances may start together, and each must see what the previous one has created.
       jdbc.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SELECT pg_advisory_xact_lock(hashtext('assent_flyway'))");
@@ -73,7 +73,7 @@ final class FlywayHistory implements BeanPostProcessor {
   private static void createOnMySql(Configuration settings, Connection connection) throws SQLException {
     String home = home(settings, connection.getCatalog());
     connection.setAutoCommit(true);
-    JdbcTemplate jdbc = new JdbcTemplate(new SingleConnectionDataSource(connection, true));
+    JdbcTemplate jdbc = belowPool(connection);
     jdbc.execute("DO GET_LOCK('assent_flyway', 86400)"); // MariaDB has no unlimited wait
     try {
       if (Boolean.TRUE.equals(jdbc.queryForObject(ONLY_ASSENT_MYSQL, Boolean.class, home, String.join(",", settings.getSchemas())))) {
@@ -82,6 +82,10 @@ final class FlywayHistory implements BeanPostProcessor {
     } finally {
       jdbc.execute("DO RELEASE_LOCK('assent_flyway')");
     }
+  }
+
+  private static JdbcTemplate belowPool(Connection connection) {
+    return new JdbcTemplate(new SingleConnectionDataSource(BelowPool.session(connection), true));
   }
 
   /** Returns the schema of the history. */

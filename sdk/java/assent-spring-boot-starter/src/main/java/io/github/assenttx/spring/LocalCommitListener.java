@@ -61,7 +61,8 @@ final class LocalCommitListener implements TransactionExecutionListener {
       return;
     }
     String service = Objects.requireNonNull(properties.decidedBy());
-    PendingCommit pending = new PendingCommit(() -> assent.localCommit(service, connection.use()), connection, detector, lazy);
+    PendingCommit pending =
+        new PendingCommit(() -> assent.localCommit(service, connection.use()), connection, detector, lazy, new HookGuard(transaction));
     pending.begin(properties.trackSavepoints());
     TransactionSynchronizationManager.registerSynchronization(pending);
   }

@@ -22,6 +22,7 @@ final class PendingCommit implements TransactionSynchronization {
   private final RollbackDetector detector;
   private final LazyConnections lazy;
   private final RoutingCheck routing;
+  private final HookGuard guard;
   /** Lazy, because most transactions add no operations, and Hibernate may not have connected yet. */
   private SingletonSupplier<LocalCommit> local;
   private boolean wrapped;
@@ -34,12 +35,13 @@ final class PendingCommit implements TransactionSynchronization {
   private @Nullable RuntimeException failure;
   private @Nullable SQLException savepointFailure;
 
-  PendingCommit(Supplier<LocalCommit> local, BoundConnection connection, RollbackDetector detector, LazyConnections lazy) {
+  PendingCommit(Supplier<LocalCommit> local, BoundConnection connection, RollbackDetector detector, LazyConnections lazy, HookGuard guard) {
     this.local = SingletonSupplier.of(local);
     this.connection = connection;
     this.detector = detector;
     this.lazy = lazy;
     this.routing = new RoutingCheck(lazy);
+    this.guard = guard;
   }
 
   static Optional<PendingCommit> find() {
@@ -196,6 +198,16 @@ final class PendingCommit implements TransactionSynchronization {
   }
 
   @Override
+  public void beforeCommit(boolean readOnly) {
+    guard.beforeHooks();
+  }
+
+  @Override
+  public void beforeCompletion() {
+    guard.afterHooks();
+  }
+
+  @Override
   public void afterCommit() {
     detectorBegun = true; // a hook's statement is outside the transaction
     routing.end();
@@ -205,6 +217,7 @@ final class PendingCommit implements TransactionSynchronization {
   /** Spring may report a rollback after a COMMIT whose response was lost, so only the agent's check counts. */
   @Override
   public void afterCompletion(int status) {
+    guard.rollBackIfAbandoned();
     detectorBegun = true; // an open-in-view session keeps its listener
     routing.end();
     if (status != STATUS_COMMITTED) {

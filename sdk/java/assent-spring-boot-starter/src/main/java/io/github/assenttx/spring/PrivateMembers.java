@@ -27,6 +27,9 @@ final class PrivateMembers {
   /** A lazy connection does not say whether it has connected. */
   static final Member LAZY_TARGET =
       new Member("org.springframework.jdbc.datasource.LazyConnectionDataSourceProxy$LazyConnectionInvocationHandler", "target");
+  /** Neither client shows the template that it uses. Spring 6 has no JmsClient. */
+  static final Member JDBC_CLIENT = new Member("org.springframework.jdbc.core.simple.DefaultJdbcClient", "namedParamOps");
+  static final Member JMS_CLIENT = new Member("org.springframework.jms.core.DefaultJmsClient", "jmsTemplate");
   /** The protected method of a routing DataSource that every application implements. */
   static final String ROUTING_KEY = "determineCurrentLookupKey";
   /** The class of a factory's cache, if the second-level cache is on. */

@@ -5,7 +5,6 @@ import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.sql.Savepoint;
 import java.sql.Statement;
-import java.util.Objects;
 import java.util.function.Supplier;
 import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
@@ -72,7 +71,8 @@ final class WriteDetector {
       throw new SQLException("the check needs PostgreSQL, or MySQL or MariaDB without lazy connections");
     }
     Savepoint beforeQuery = connection.setSavepoint(); // a failed query would silently turn the COMMIT into a rollback
-    try (Statement statement = belowPool(connection); ResultSet row = statement.executeQuery(POSTGRES_HAS_WRITTEN)) {
+    try (Statement statement = BelowPool.session(connection).createStatement();
+        ResultSet row = statement.executeQuery(POSTGRES_HAS_WRITTEN)) {
       return row.next() && row.getBoolean(1);
     } finally {
       connection.rollback(beforeQuery);
@@ -80,21 +80,10 @@ final class WriteDetector {
     }
   }
 
-  /** A pool's filter, such as Druid's wall, would reject the queries. */
-  private static Statement belowPool(Connection connection) throws SQLException {
-    Connection session;
-    try {
-      session = Objects.requireNonNullElse(connection.unwrap(Connection.class), connection);
-    } catch (SQLException | UnsupportedOperationException e) { // the pool hides its connections
-      session = connection;
-    }
-    return session.createStatement();
-  }
-
   private static Counters counters(Connection connection) throws SQLException {
     long statements = 0;
     long rows = 0;
-    try (Statement statement = belowPool(connection); ResultSet row = statement.executeQuery(MYSQL_COUNTERS)) {
+    try (Statement statement = BelowPool.session(connection).createStatement(); ResultSet row = statement.executeQuery(MYSQL_COUNTERS)) {
       while (row.next()) {
         if (row.getString(1).startsWith("Com_")) {
           statements += row.getLong(2);

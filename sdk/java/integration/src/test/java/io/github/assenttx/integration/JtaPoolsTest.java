@@ -53,6 +53,7 @@ import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.core.namedparam.NamedParameterJdbcTemplate;
+import org.springframework.jdbc.core.simple.JdbcClient;
 import org.springframework.jdbc.datasource.DelegatingDataSource;
 import org.springframework.jdbc.datasource.LazyConnectionDataSourceProxy;
 import org.springframework.jdbc.datasource.TransactionAwareDataSourceProxy;
@@ -228,6 +229,8 @@ class JtaPoolsTest {
         beans -> beans.registerBean("audit", JdbcTemplate.class, () -> new JdbcTemplate(inlineLedger())));
     APPS.assertRefused("audit" + UNDECLARED, Map.of(),
         beans -> beans.registerBean("audit", NamedParameterJdbcTemplate.class, () -> new NamedParameterJdbcTemplate(inlineLedger())));
+    APPS.assertRefused("audit" + UNDECLARED, Map.of(),
+        beans -> beans.registerBean("audit", JdbcClient.class, () -> JdbcClient.create(inlineLedger())));
     APPS.assertRefused("audit" + UNDECLARED, Map.of(), beans -> beans.getBeanFactory().registerSingleton("audit", inlineLedger()));
     APPS.assertRefused("audit" + UNDECLARED, Map.of(),
         beans -> addMyBatis(beans, "audit", () -> new LazyConnectionDataSourceProxy(inlineLedger())));

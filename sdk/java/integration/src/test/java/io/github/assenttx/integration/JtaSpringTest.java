@@ -37,6 +37,7 @@ import java.util.concurrent.Callable;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Consumer;
+import java.util.function.Function;
 import javax.sql.DataSource;
 import org.hibernate.engine.transaction.jta.platform.internal.NoJtaPlatform;
 import org.junit.jupiter.api.AfterAll;
@@ -243,13 +244,22 @@ class JtaSpringTest {
 
   @Test
   void undeclaredExceptionOfAHookEndsTheTransaction() throws Exception {
-    rollsBack(UndeclaredThrowableException.class, () -> methods.plain(() -> {
+    assertHookEndsTheTransaction(new IOException(), UndeclaredThrowableException.class);
+  }
+
+  @Test
+  void transactionExceptionOfAHookEndsTheTransaction() throws Exception {
+    assertHookEndsTheTransaction(new UnexpectedRollbackException("of an inner transaction"), UnexpectedRollbackException.class);
+  }
+
+  private void assertHookEndsTheTransaction(Exception thrown, Class<? extends RuntimeException> reported) throws Exception {
+    rollsBack(reported, () -> methods.plain(() -> {
       purchases.saveAndFlush(new Purchase(id, 5));
       TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
         @Override
         public void beforeCommit(boolean readOnly) {
           entries.saveAndFlush(new Entry(id, 5));
-          throw Undeclared.raise(new IOException());
+          throw Undeclared.raise(thrown);
         }
       });
     }));
@@ -287,19 +297,25 @@ class JtaSpringTest {
     });
   }
 
+  /** The pool has one connection, so the manager cannot borrow another to read the pool's level. */
   @Test
-  void poolsLevelSatisfiesAJoiningMethod() throws Exception {
-    try (var app = APPS.start(Map.of(), beans -> Map.of("ordersDs", orders, "ledgerDs", ledger).forEach((name, database) -> {
-      HikariDataSource pool = database.pool(2);
+  void joiningMethodOnlyRaisesEachLevel() throws Exception {
+    try (var app = APPS.start(Map.of(), beans -> beans.registerBean("ordersDs", HikariDataSource.class, () -> {
+      HikariDataSource pool = orders.pool(1);
       pool.setTransactionIsolation("TRANSACTION_SERIALIZABLE");
-      beans.registerBean(name, HikariDataSource.class, () -> pool);
+      return pool;
     }))) {
-      JdbcTemplate sql = new JdbcTemplate(app.getBean("ledgerDs", DataSource.class));
+      Function<String, String> level =
+          bean -> new JdbcTemplate(app.getBean(bean, DataSource.class)).queryForObject("SHOW transaction_isolation", String.class);
       TransactionTemplate joining = new TransactionTemplate(app.getBean(JtaTransactionManager.class));
-      JtaApplications.commit(app, () -> List.of(Isolation.REPEATABLE_READ, Isolation.SERIALIZABLE).forEach(level -> {
-        joining.setIsolationLevel(level.value());
-        assertEquals("serializable", joining.execute(status -> sql.queryForObject("SHOW transaction_isolation", String.class)));
-      }));
+      joining.setIsolationLevel(Isolation.REPEATABLE_READ.value());
+      Runnable join = () -> assertEquals(List.of("serializable", "repeatable read"),
+          joining.execute(status -> List.of(level.apply("ordersDs"), level.apply("ledgerDs"))));
+      JtaApplications.commit(app, join);
+      JtaApplications.commit(app, () -> {
+        level.apply("ordersDs");
+        join.run();
+      });
     }
   }
 

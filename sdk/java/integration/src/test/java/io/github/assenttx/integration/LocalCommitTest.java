@@ -60,6 +60,7 @@ import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.function.ThrowingConsumer;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
+import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.aop.framework.ProxyFactory;
 import org.springframework.boot.Banner;
 import org.springframework.boot.WebApplicationType;
@@ -75,6 +76,7 @@ import org.springframework.core.env.MapPropertySource;
 import org.springframework.dao.DataAccessException;
 import org.springframework.dao.DataIntegrityViolationException;
 import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.jdbc.datasource.ConnectionHolder;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
 import org.springframework.jdbc.datasource.SingleConnectionDataSource;
 import org.springframework.jdbc.support.JdbcTransactionManager;
@@ -82,6 +84,7 @@ import org.springframework.orm.jpa.EntityManagerHolder;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionException;
+import org.springframework.transaction.UnexpectedRollbackException;
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
@@ -363,6 +366,35 @@ class LocalCommitTest {
       }));
     }));
     audit();
+  }
+
+  /** Spring rolls back after neither exception, and its cleanup turns autocommit on. */
+  @ParameterizedTest
+  @ValueSource(booleans = {false, true})
+  void anyExceptionOfAHookRollsBack(boolean sharesConnection) throws Exception {
+    DataSource source = context.getBean(DataSource.class);
+    try (ConfigurableApplicationContext plain = withJdbc(source, "shop-db", servers.coordinator.url());
+        Connection shared = source.getConnection()) {
+      if (sharesConnection) {
+        TransactionSynchronizationManager.bindResource(source, new ConnectionHolder(shared));
+      }
+      TransactionTemplate local = new TransactionTemplate(plain.getBean(PlatformTransactionManager.class));
+      for (Exception failure : List.of(new IOException(), new UnexpectedRollbackException("of an inner transaction"))) {
+        assertThrows(failure.getClass(), () -> local.executeWithoutResult(status -> {
+          buy(1);
+          TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
+            @Override
+            public void beforeCommit(boolean readOnly) {
+              throw Undeclared.raise(failure);
+            }
+          });
+        }));
+      }
+      local.executeWithoutResult(status -> buy(2));
+    } finally {
+      TransactionSynchronizationManager.unbindResourceIfPossible(source);
+    }
+    audit("2");
   }
 
   @Test

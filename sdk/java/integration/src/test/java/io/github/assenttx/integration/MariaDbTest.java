@@ -4,6 +4,7 @@ import static io.github.assenttx.integration.Await.failure;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import com.alibaba.druid.pool.DruidDataSource;
 import com.zaxxer.hikari.HikariDataSource;
 import io.github.assenttx.Assent;
 import io.github.assenttx.AssentException;
@@ -95,11 +96,13 @@ class MariaDbTest {
   }
 
   @Test
-  void flywayMigratesAfterTheAgentHasStarted() throws Exception {
-    try (JtaServers fixture = new JtaServers();
+  void flywayMigratesBehindDruidsWallAfterTheAgentHasStarted() throws Exception {
+    try (JtaServers fixture = new JtaServers(); DruidDataSource walled = new DruidDataSource();
         HikariDataSource fresh = fixture.add("maria", "ASSENT_TEST_MARIADB_DSN", "SELECT 1").pool(4);
         ConfigurableApplicationContext context = LocalCommitTest.withJdbc(fresh, "maria", fixture.servers.coordinator.url())) {
-      Flyway flyway = Flyway.configure().dataSource(fresh).locations("db/mysql").load();
+      walled.setUrl(fresh.getJdbcUrl());
+      walled.setFilters("wall");
+      Flyway flyway = Flyway.configure().dataSource(walled).locations("db/mysql").load();
       context.getAutowireCapableBeanFactory().initializeBean(flyway, "flyway");
       assertEquals(1, flyway.migrate().migrationsExecuted);
     }

@@ -9,7 +9,10 @@ import org.springframework.jdbc.datasource.lookup.AbstractRoutingDataSource;
 import org.springframework.transaction.event.TransactionalApplicationListener;
 import org.springframework.util.ReflectionUtils;
 
-/** Fails when a framework drops something that {@link PrivateMembers} lists. AddOnsTest covers Spring Data Redis. */
+/**
+ * Fails when a framework drops something that {@link PrivateMembers} lists. AddOnsTest covers Spring Data Redis, JtaPoolsTest the
+ * JdbcClient, and JtaJmsBoot4Test the JmsClient.
+ */
 class PrivateMembersTest {
   @Test
   void eventListenerStillHasItsField() throws ClassNotFoundException {
