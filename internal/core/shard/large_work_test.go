@@ -13,6 +13,8 @@ import (
 
 // Ten times the branches must take about ten times the statements. Coverage counters count those, so the result does not
 // depend on the machine or its load.
+//
+//tiers:deep
 func TestLargeTransactionsTakeLinearWork(t *testing.T) {
 	program := filepath.Join(t.TempDir(), "shard.test")
 	build := exec.Command("go", "test", "-c", "-vet=off", "-covermode=count", "-coverpkg=../...", "-o", program)

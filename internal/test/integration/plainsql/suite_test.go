@@ -24,6 +24,7 @@ func TestPostgreSQL(t *testing.T) {
 	}
 }
 
+//tiers:deep
 func TestMariaDB(t *testing.T) {
 	t.Parallel()
 	runTable(t, startMySQL(t, mariaDB))

@@ -1,5 +1,6 @@
 // Package sdks tests the SDKs in sdk/ against a real coordinator and PostgreSQL. It runs the scripts of each
-// SDK, and audits transfers that cross all languages while processes are killed.
+// SDK, and audits transfers that cross all languages while processes are killed. TestCheckout audits orders while each
+// SDK's service gains a field, the leader is killed, and the provider is slow.
 //
 // These tests need Node.js, Python, a JDK and Maven, so they have the build tag "integration". Run them with
 // `make test-sdks`, which bypasses Go's test cache: the cache does not know which files the scripts read.

@@ -126,6 +126,8 @@ var agents = []struct {
 
 // TestDailyTroubles starts one server for each kind of agent. The troubles of one account run at the same time, and
 // those of the whole server follow one by one. They mostly wait, and t.Parallel would run only one for each core.
+//
+//tiers:deep
 func TestDailyTroubles(t *testing.T) {
 	var kinds sync.WaitGroup
 	defer kinds.Wait()
