@@ -71,6 +71,8 @@ func (a *auditor) toldResults(v *shard.View, r *record) {
 func (a *auditor) noteResults(o *outgoing, k shard.ResponseKind, why string) {
 	b := &a.rec(o.call.ID).branches[o.call.Branch]
 	switch {
+	case o.asksAgain && why == resultsPending: // the participant has lost its commit, and has prepared the branch again
+		b.askFailed = true
 	case why == resultsPending, o.call.Phase == shard.PhaseRollback && k == shard.ReportsCommitted:
 		b.pending = true
 	case o.asksAgain && k == shard.VoteYes:
