@@ -89,10 +89,14 @@ func testFinishKeepsFields(t *testing.T, db *sql.DB, dialect participant.Dialect
 		waits                bool
 	}{
 		{name: "a new field", preparer: v2, onPrepare: "decline", payloads: []string{plainTake, newTake, plainTake}, waits: true},
-		{name: "an executed new field", preparer: v2, onExecute: "refuse", onPrepare: "refuse", executed: 1,
-			payloads: []string{newTake, plainTake}, waits: true},
-		{name: "a new field after an execute", preparer: v2, onExecute: "refuse", onPrepare: "refuse", executed: 1,
-			payloads: []string{newGive, newTake}, waits: true},
+		{
+			name: "an executed new field", preparer: v2, onExecute: "refuse", onPrepare: "refuse", executed: 1,
+			payloads: []string{newTake, plainTake}, waits: true,
+		},
+		{
+			name: "a new field after an execute", preparer: v2, onExecute: "refuse", onPrepare: "refuse", executed: 1,
+			payloads: []string{newGive, newTake}, waits: true,
+		},
 		{name: "a raw prepare", preparer: v2, onPrepare: "decline", payloads: []string{plainTake, newGive}},
 		{name: "a field that the prepare dropped", preparer: v1, payloads: []string{newTake}},
 		{name: "a field that an execute dropped", preparer: v1, onPrepare: "refuse", executed: 1, payloads: []string{newTake, plainTake}},
@@ -134,8 +138,12 @@ func TestCheckPendingNamesPreparedBranches(t *testing.T) {
 		}
 		var branches []string
 		for i, b := range [][2]string{
-			{"prepared", plainTake + "," + newTake}, {"rolling_back", newGive}, {"committing", `{"op":"take"}`},
-			{"prepared", plainTake}, {"committed", newTake}, {"read_only", newTake},
+			{"prepared", plainTake + "," + newTake},
+			{"rolling_back", newGive},
+			{"committing", `{"op":"take"}`},
+			{"prepared", plainTake},
+			{"committed", newTake},
+			{"read_only", newTake},
 		} {
 			branches = append(branches, fmt.Sprintf(`{"id":"%d","service":"shelf","state":%q,"payloads":[%s]}`, i+1, b[0], b[1]))
 		}
