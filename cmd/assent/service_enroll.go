@@ -53,7 +53,7 @@ To rotate a token or a key, use 'assent token new' and 'assent service key'.`
 }
 
 // Run writes the service's folder first, and only then lets the nodes accept its token. A failure therefore leaves no
-// valid token that nobody has.
+// valid token without its file.
 func (c *serviceEnrollCmd) Run(std *streams) error {
 	c.Out = cmp.Or(c.Out, c.Name+"-secrets")
 	c.At = cmp.Or(c.At, c.Out)

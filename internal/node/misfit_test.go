@@ -27,8 +27,9 @@ type billing struct {
 	seen []string // each call with a payload, as "VERSION PHASE RESPONSE"
 }
 
-// A billingVersion knows the fields of its name, one for each letter. With a "?", it predates the rules for misfits.
-// With a "*", it drops other fields on purpose. With a "!", its responses are lost. Nobody can decode the field "#".
+// A billingVersion knows the fields of its name, one for each letter. No version can decode the field "#".
+// A suffix changes its behavior: "?" ignores the rules for misfits, "*" drops other fields on purpose, and "!" loses
+// every response.
 type billingVersion struct {
 	*billing
 	name string

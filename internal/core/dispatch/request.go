@@ -49,8 +49,8 @@ type Request struct {
 	AfterCommit bool   // do and validate only: the action runs after the commit
 	Action      string // actions only: the action's name; its payload is the only element of Operations
 	Result      []byte // undo only: the JSON value that do returned; nil if none or unknown
-	Checked     bool   // undo only: the do has dropped no field except those in Dropped, so the undo must not either
-	Dropped     string
+	Checked     bool   // undo only: the undo may drop only the fields in Dropped
+	Dropped     string // undo only: the fields that the do has dropped
 	// Unrecorded, in a do or an undo, means that the action has an undo but no tombstone. MayHaveRun means that an
 	// earlier attempt may have reached the service.
 	Unrecorded, MayHaveRun bool

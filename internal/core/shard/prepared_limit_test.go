@@ -30,7 +30,7 @@ func TestRunningActionExtendsThePreparedTime(t *testing.T) {
 		p.do("answer t1 1 done; after 10000; after 24999").lacks("ABORT")
 		p.do("after 1").shows("PREPARED_TOO_LONG")
 	})
-	t.Run("not if its call has reached nobody", func(t *testing.T) {
+	t.Run("not if its call was undelivered", func(t *testing.T) {
 		p := newPlay(t, withSlowActions()).do(charging + "; after 5000")
 		p.lacks("ABORT")
 		p.do("answer t1 1 unreached; after 0").shows("PREPARED_TOO_LONG")

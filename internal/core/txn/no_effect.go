@@ -11,8 +11,8 @@ import (
 // completed the work by hand. The operator can instead state that the transaction has had no effect, which frees the key.
 // That is possible only while the transaction is in the state: a record in the history never changes.
 
-// MayHaveNoEffect reports whether the transaction has aborted, and its only hazards are branches whose outcome nobody has
-// reported. A restored transaction does not qualify, because the old cluster may have committed steps that it lacks.
+// MayHaveNoEffect reports whether the transaction has aborted, and its only hazards are branches with an unknown
+// outcome. A restored transaction does not qualify, because the old cluster may have committed steps that it lacks.
 func (t *Txn) MayHaveNoEffect() bool {
 	reported := func(b *Branch) bool {
 		return b.Hazard() && (b.Status != BranchHazardUnknown || b.Settled != nil && b.Settled.Committed)

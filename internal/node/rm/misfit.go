@@ -7,7 +7,7 @@ import "strings"
 // The headers about misfits. Fields are listed as tokens, separated by commas.
 const (
 	OnMisfitHeader      = "Assent-On-Misfit"      // request: Decline or Refuse
-	IgnoreFieldsHeader  = "Assent-Ignore-Fields"  // request: the fields that make no misfit
+	IgnoreFieldsHeader  = "Assent-Ignore-Fields"  // request: the unknown fields that the handler may drop
 	FieldsHeader        = "Assent-Fields"         // response: FieldsChecked; see Result.Checked
 	DroppedFieldsHeader = "Assent-Dropped-Fields" // response: see Result.DroppedFields
 )

@@ -61,7 +61,7 @@ func (q *Queue) SetRate(service string, callsPerSecond float64, lender Lender) {
 	}
 }
 
-// Forecast predicts how long new transactions would wait for their first turn for a call like c.
+// Forecast predicts how long a new transaction would wait for its first turn, in the lane of c.
 func (q *Queue) Forecast(c *rm.Call) flow.Forecast {
 	service := c.Service
 	q.mu.Lock()

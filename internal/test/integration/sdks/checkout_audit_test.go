@@ -77,7 +77,7 @@ func auditOrders(orders []*order, effects []effect) (problems []string) {
 		delete(byOrder, o.ID)
 	}
 	for id := range byOrder {
-		problems = append(problems, fmt.Sprintf("nobody placed the order %q", id))
+		problems = append(problems, fmt.Sprintf("no client placed the order %q", id))
 	}
 	return problems
 }
@@ -191,7 +191,7 @@ func TestOrderAuditFindsEachViolation(t *testing.T) {
 		"done 1 times and undone 1 times": func(b *books) { b.effects = append(b.effects, effect{"a", "refund", b.effects[2].sale}) },
 		"bill at a was done 1 times":      func(b *books) { b.effects = append(b.effects, b.declined.effects()[0]) },
 		"nothing asked for the order":     func(b *books) { b.paid.Way = "submit" },
-		"nobody placed":                   func(b *books) { b.effects = append(b.effects, effect{}) },
+		"no client placed":                func(b *books) { b.effects = append(b.effects, effect{}) },
 		"key is blocked":                  func(b *books) { b.declined.state = "hazard" },
 		"false, because it is committed":  func(b *books) { b.paid.reported.Outcome = aborted },
 		"false, because it is aborted":    func(b *books) { b.declined.reported.Outcome = committed },
