@@ -29,6 +29,7 @@ func (c *Config) divideMemory() {
 	}
 	c.Cluster.MemoryLimitBytes = limit
 	c.Cluster.MemoryBudgetBytes = max((limit-baseMemory)/2, minBudget)
+	c.History.MemoryBudgetBytes = c.Cluster.MemoryBudgetBytes
 	c.History.MaxFilterBytes = history.BaseFilterBytes + c.Cluster.MemoryBudgetBytes/filterShare
 
 	// The log has two memtables, and up to five while its disk is behind.

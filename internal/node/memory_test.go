@@ -19,6 +19,9 @@ func TestBudgetAndBuffersFitTheMemoryLimit(t *testing.T) {
 		c := Config{MemoryBytes: limit}
 		c.Node.Shard = shard.DefaultConfig()
 		c.divideMemory()
+		if c.History.MemoryBudgetBytes != c.Cluster.MemoryBudgetBytes {
+			t.Errorf("limit %d: the history assumes a budget of %d", limit, c.History.MemoryBudgetBytes)
+		}
 		var sum int64
 		for name, bytes := range map[string]int64{
 			"budget":    c.Cluster.MemoryBudgetBytes,

@@ -26,6 +26,8 @@ func (largeRecord) Record(r *history.Record) {
 	r.Transaction = wire.Transaction{ID: r.ID.String(), State: "aborted", Abort: abort}
 }
 
+func (largeRecord) MemoryBytes() int64 { return 256 << 10 }
+
 func emptyHistory(t *testing.T) *history.Store {
 	s := history.New(history.Config{
 		Data: t.TempDir(), Shards: 1, MaxAge: time.Hour, Refills: true,

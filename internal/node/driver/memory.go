@@ -25,6 +25,15 @@ func (d *Driver) MemoryUse(shard uint32) wire.MemoryUse {
 	return m.use
 }
 
+// shardsMemory returns the estimated bytes of all replicas on this node.
+func (d *Driver) shardsMemory() (bytes int64) {
+	for at := range d.cfg.Shards {
+		use := d.MemoryUse(at)
+		bytes += use.Open + use.Outbox + use.Retained
+	}
+	return bytes
+}
+
 // ReportMemory gives a shard a report on the memory budget. The report takes effect before the shard's next event.
 func (d *Driver) ReportMemory(to uint32, report *shard.Memory) {
 	d.runners[to].memory.report.Store(report)

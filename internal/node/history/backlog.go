@@ -6,17 +6,20 @@ import "slices"
 // Meanwhile it is a gap that is about to be filled, and Sync stores its key in another directory (spare_keys.go).
 // If that fails too, so does Sync, and the log keeps the record for the next start.
 //
-// Stopping the log instead would also stop the transactions without a key. So a backlog bounds its memory: it reduces
-// its records to their keys, of which there are few, because a leader that cannot write accepts no new ones.
+// Stopping the log instead would also stop the transactions without a key. So the backlogs of all shards share a limit
+// in bytes. Beyond it, records are reduced to their keys. A leader has few keys, because it accepts no new ones while it
+// cannot write. A follower keeps getting keys, and moves them to the spare directory.
 
-// maxKeyRuns bounds the keys in a backlog. Only a follower gets that many, and it can fetch them from the leader.
+// maxKeyRuns bounds the keys in a backlog if the spare directory fails too. Only a follower gets that many, and it can
+// fetch them from the leader.
 const maxKeyRuns = 4
 
 // backlog has what a shard's archive could not write, oldest first. It is guarded by Store.writing.
 type backlog struct {
-	keys    []keyRun
-	records []queued
-	err     error // of the latest attempt; nil if the backlog is empty
+	keys        []keyRun
+	records     []queued
+	recordBytes int64 // the memory of records
+	err         error // of the latest attempt; nil if the backlog is empty
 }
 
 // keyRun is the content of a key file.
@@ -31,12 +34,52 @@ func (s *Store) archive(shard uint32, list []queued) {
 	if b.err == nil {
 		s.writeOrKeep(shard, nil, list)
 	} else {
-		b.records = append(b.records, list...)
+		b.add(list)
 	}
-	if len(b.records) > maxQueued {
+	s.limitBacklogs()
+}
+
+// limitBacklogs reduces the records of the largest backlogs to their keys, until all backlogs fit or no record is left.
+func (s *Store) limitBacklogs() {
+	for s.backlogBytes() > s.limits.waitingBytes {
+		largest := uint32(0)
+		for shard := range s.cfg.Shards {
+			if s.backlogs[shard].recordBytes > s.backlogs[largest].recordBytes {
+				largest = shard
+			}
+		}
+		b := &s.backlogs[largest]
+		if b.recordBytes == 0 {
+			return
+		}
 		s.counters.dropped.Add(uint64(len(b.records)))
-		b.reduceToKeys()
+		b.keys = appendKeyRuns(b.keys, s.unspared(largest))
+		b.records, b.recordBytes = nil, 0
 	}
+}
+
+// limitBacklogKeys frees the keys of the backlogs if they exceed the limit, which limitBacklogs allows only for keys.
+// It writes files, so it runs periodically and not for each batch.
+func (s *Store) limitBacklogKeys() {
+	if s.backlogBytes() <= s.limits.waitingBytes || s.spareKeys() == nil {
+		return
+	}
+	for i := range s.backlogs {
+		b := &s.backlogs[i]
+		b.keys = slices.Delete(b.keys, 0, max(len(b.keys)-maxKeyRuns, 0))
+	}
+}
+
+// backlogBytes returns the memory of all backlogs.
+func (s *Store) backlogBytes() (bytes int64) {
+	for i := range s.backlogs {
+		b := &s.backlogs[i]
+		bytes += b.recordBytes
+		for _, run := range b.keys {
+			bytes += int64(len(run.entries) * len(keyEntry{}))
+		}
+	}
+	return bytes
 }
 
 // retryBacklogs writes the backlogs, and returns an error if any remains.
@@ -62,14 +105,16 @@ func (s *Store) writeOrKeep(shard uint32, keys []keyRun, records []queued) {
 	}()
 	for i, run := range keys {
 		if err := s.addKeys(shard, run.keyRange, slices.Clip(run.entries)); err != nil { // a merge must not reorder entries
-			*b = backlog{keys[i:], records, err}
+			*b = backlog{keys: keys[i:], err: err}
+			b.add(records)
 			s.report(err)
 			return
 		}
 	}
 	if err := s.writeQueued(shard, records); err != nil {
 		v := s.views[shard].Load()
-		*b = backlog{records: slices.DeleteFunc(records, func(q queued) bool { return !v.wants(q.Number) }), err: err}
+		*b = backlog{err: err}
+		b.add(slices.DeleteFunc(records, func(q queued) bool { return !v.wants(q.Number) }))
 	}
 }
 
@@ -82,9 +127,11 @@ func (s *Store) backlogError() error {
 	return nil
 }
 
-func (b *backlog) reduceToKeys() {
-	b.keys = appendKeyRuns(b.keys, b.records)
-	b.records, b.keys = nil, slices.Delete(b.keys, 0, max(len(b.keys)-maxKeyRuns, 0))
+func (b *backlog) add(records []queued) {
+	b.records = append(b.records, records...)
+	for _, q := range records {
+		b.recordBytes += q.source.MemoryBytes()
+	}
 }
 
 // appendKeyRuns adds the keys of records to runs, and extends the last run if it can.

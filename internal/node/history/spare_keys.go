@@ -21,7 +21,7 @@ func (s *Store) spareDir(shard uint32) string {
 	return filepath.Join(s.cfg.Data, spareDirName, filepath.Base(s.dir), filepath.Base(s.shardDir(shard)))
 }
 
-// spareKeys makes the keys of all records durable that are not durable themselves.
+// spareKeys makes the keys of all records durable that are not durable themselves, and frees the keys of the backlogs.
 func (s *Store) spareKeys() error {
 	for shard := range s.cfg.Shards {
 		for _, run := range s.undurableKeys(shard) {
@@ -32,20 +32,25 @@ func (s *Store) spareKeys() error {
 				return err
 			}
 		}
+		s.backlogs[shard].keys = nil
 	}
 	return nil
 }
 
 // undurableKeys returns the keys of a shard's unsynced segments and of its backlog. It reads no file.
 func (s *Store) undurableKeys(shard uint32) (runs []keyRun) {
-	v, b := s.views[shard].Load(), &s.backlogs[shard]
-	for _, g := range v.segments {
+	for _, g := range s.views[shard].Load().segments {
 		if !g.synced {
 			runs = append(runs, keyRun{g.keyRange(), g.entries})
 		}
 	}
-	unspared := slices.DeleteFunc(slices.Clone(b.records), func(q queued) bool { return v.hasKeyFile(q.Number, q.Number) })
-	return slices.Concat(runs, b.keys, appendKeyRuns(nil, unspared))
+	return slices.Concat(runs, s.backlogs[shard].keys, appendKeyRuns(nil, s.unspared(shard)))
+}
+
+// unspared returns the records of a shard's backlog that no key file covers yet.
+func (s *Store) unspared(shard uint32) []queued {
+	v := s.views[shard].Load()
+	return slices.DeleteFunc(slices.Clone(s.backlogs[shard].records), func(q queued) bool { return v.hasKeyFile(q.Number, q.Number) })
 }
 
 func (s *Store) loadSpareKeys(shard uint32) {

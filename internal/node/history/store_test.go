@@ -61,6 +61,11 @@ type source struct{ r *Record }
 
 func (s source) Record(r *Record) { *r = *s.r }
 
+// sampleBytes is the memory that each sample claims to take.
+const sampleBytes = 1 << 10
+
+func (source) MemoryBytes() int64 { return sampleBytes }
+
 // fixture is a Store with a clock and a disk that the test controls.
 type fixture struct {
 	*Store
@@ -397,21 +402,24 @@ func (s stalled) Record(r *Record) {
 	*r = *sample(0, 1)
 }
 
+func (stalled) MemoryBytes() int64 { return sampleBytes }
+
 func TestABurstIsQueuedButAStallDelaysTheShards(t *testing.T) {
 	f := open(t, func(c *Config) { c.MaxAge = DefaultMaxAge })
+	emptyShards := func() int64 { return 0 }
 	block := stalled{make(chan struct{}), make(chan struct{})}
 	f.Add(0, 1, startMs, block)
 	<-block.reached
 	const burst = maxQueued + 100
 	for n := uint64(2); n <= burst+10; n++ {
 		if n == burst+1 {
-			f.AwaitRoom(nil) // returns at once
+			f.AwaitRoom(nil, emptyShards) // returns at once
 			f.passedMs.Store(time.Minute.Milliseconds())
 		}
 		f.Add(0, n, startMs+1000*n, source{sample(0, n)})
 	}
 	close(block.release)
-	f.AwaitRoom(nil)
+	f.AwaitRoom(nil, emptyShards)
 	f.mu.Lock()
 	queued := f.next.count
 	f.mu.Unlock()
@@ -509,11 +517,11 @@ func TestRecordsWaitOutAWriteFailure(t *testing.T) {
 }
 
 func TestSnapshotsContinueAndLoseNoKeyDuringAWriteFailure(t *testing.T) {
-	f := open(t, func(c *Config) { c.Refills = false })
+	f := open(t, smallBacklog)
 	f.addKeyed(1, 10) // written but not synced, so the power cut below loses them
 	testkit.NoError(t, os.RemoveAll(f.shardDir(0)))
 	f.failWrites()
-	const last = maxQueued + 30 // the backlog reduces some records to their keys
+	const last = backlogSamples + 30 // the backlog reduces some records to their keys
 	for _, added := range []Range{{11, 20}, {21, 30}, {31, last - 10}, {last - 9, last}} {
 		f.addKeyed(added.First, added.Last)
 		testkit.NoError(t, f.Sync(t.Context()))
@@ -531,11 +539,11 @@ func TestSnapshotsContinueAndLoseNoKeyDuringAWriteFailure(t *testing.T) {
 }
 
 func TestKeysOutlastALongWriteFailure(t *testing.T) {
-	f := open(t, func(c *Config) { c.Refills = false })
+	f := open(t, smallBacklog)
 	end := f.failWrites()
 	f.addKeyed(1, 20)
-	f.add(0, 21, maxQueued+1)
-	f.add(0, maxQueued+2, maxQueued+10)
+	f.add(0, 21, backlogSamples+1)
+	f.add(0, backlogSamples+2, backlogSamples+10)
 	end()
 	f.wantKeys("after the failure", 1, 20)
 	f.wantOpen("after the failure")

@@ -57,6 +57,9 @@ func (t transfer) Record(r *history.Record) {
 	}
 }
 
+// MemoryBytes implements history.Source.
+func (transfer) MemoryBytes() int64 { return 64 }
+
 // generateArchive writes records into the archive of a stopped node, as if it had run 1,000 transactions per second.
 func generateArchive(ctx context.Context, data string, cluster *rest.Cluster, a *Archive) error {
 	store := history.New(history.Config{Data: data, Shards: 1, MaxAge: history.DefaultMaxAge, MaxBytes: 1 << 40})
