@@ -139,14 +139,14 @@ func TestStatesOfActionsAreExplained(t *testing.T) {
 		{"txn get x", tx(`"state":"aborted","abort":{"reason":"VOTED_NO","retry":true}`, `"state":"undone"`), "RETRY retrying the work", "omitted"},
 		{"txn get x", tx(`"state":"aborted","abort":{"reason":"VOTED_NO"}`, `"state":"undone","results_omitted":true`), "data omitted", "RETRY"},
 		{"txn get x", tx(`"state":"active","waits_for":{"key":"k","mode":"X"}`, `"state":"waiting"`), "requested by other transactions", "HAZARD"},
-		{"service get h", failing("SLOW"), "--action-timeout", "not responding"},
+		{"service get h", failing("SLOW"), "check that it is alive; if it only needs more time: assent service put with --action-timeout", "slow"},
 		{"service get h", failing("IN_PROGRESS"), "--done ACTION=200,202", "not responding"},
 		{"service get h", failing("ERROR_IN_BODY"), "--done-body", "not responding"},
 		{"service get h", failing("ERROR_RESPONSE"), "failing since", "not responding"},
 		{"service get h", failing(""), "failing since", "not responding"},
 		{"service get h", failing("RATE_LIMITED"), "--calls-per-second", "not responding"},
 		{"service list", `{"services":[` + failing("ERROR_RESPONSE") + `]}`, "with errors since", "not since"},
-		{"service list", `{"services":[` + failing("SLOW") + `]}`, "slow since", "not since"},
+		{"service list", `{"services":[` + failing("SLOW") + `]}`, "not in time since", "slow"},
 	} {
 		_, url := startFake(t, response{200, c.response})
 		if text := (operator{t, url}).says(c.args, exitOK, c.want); strings.Contains(text, c.not) {

@@ -318,8 +318,8 @@ func serviceText(out io.Writer, s *rest.Service) {
 
 // failureLabels name the causes of failed calls, in the column that says whether a service responds.
 var failureLabels = map[failure.Cause]string{
-	failure.Slow: "slow", failure.InProgress: "in progress", failure.ErrorInBody: "with errors", failure.WrongResponder: "wrong responder",
-	failure.Unavailable: "unavailable", failure.RecordExpired: "record expired", failure.NoResponse: "not",
+	failure.Slow: "not in time", failure.InProgress: "in progress", failure.ErrorInBody: "with errors", failure.NoResponse: "not",
+	failure.Unavailable: "unavailable", failure.RecordExpired: "record expired", failure.WrongResponder: "wrong responder",
 	failure.ErrorResponse: "with errors", failure.RateLimited: "rate-limited", failure.StatusNotFound: "status URL not found",
 }
 
@@ -328,7 +328,7 @@ func healthText(s *rest.Service) string {
 	since := h.FailingSince.Format(time.RFC3339)
 	switch cause := failure.Cause(h.Cause); {
 	case h.Failures > 0 && cause == failure.Slow:
-		return fmt.Sprintf("slow since %s, last error: %s; to allow more time: "+
+		return fmt.Sprintf("not responding in time since %s, last error: %s; check that it is alive; if it only needs more time: "+
 			"assent service put with --action-timeout, --prepare-timeout or --finish-timeout", since, quoteIfNeeded(h.LastError))
 	case h.Failures > 0 && cause == failure.InProgress:
 		return fmt.Sprintf("responds with 202 (in progress) since %s; if that means success: assent service put with --done ACTION=200,202",

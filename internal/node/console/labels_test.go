@@ -10,7 +10,8 @@ import (
 
 func TestOnlyAServiceWithoutAResponseIsUnresponsive(t *testing.T) {
 	for cause, want := range map[failure.Cause]string{
-		failure.NoResponse: "Unresponsive", failure.ErrorResponse: "Failing", failure.Unavailable: "Failing", "": "Failing", failure.Slow: "Slow", failure.RateLimited: "Rate limited",
+		failure.NoResponse: "Unresponsive", failure.ErrorResponse: "Failing", failure.Unavailable: "Failing", "": "Failing",
+		failure.Slow: "Not responding in time", failure.RateLimited: "Rate limited",
 	} {
 		row := serviceRow{Service: &wire.Service{Health: wire.ServiceHealth{Failures: 2, Cause: cause}}, finding: &findings.Brief{Kind: findings.ServiceSilent, Severity: findings.Critical}}
 		if _, _, label := row.state(); label != want {

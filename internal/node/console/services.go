@@ -25,7 +25,9 @@ type serviceRow struct {
 }
 
 // failureLabels replace the label of a service to which all calls fail, by the cause of the latest failure.
-var failureLabels = map[failure.Cause]string{failure.NoResponse: "Unresponsive", failure.Slow: "Slow", failure.RateLimited: "Rate limited"}
+var failureLabels = map[failure.Cause]string{
+	failure.NoResponse: "Unresponsive", failure.Slow: "Not responding in time", failure.RateLimited: "Rate limited",
+}
 
 // failing reports whether the latest call failed. A service that responds with 202 is working.
 func failing(h *wire.ServiceHealth) bool { return h.Failures > 0 && h.Cause != failure.InProgress }

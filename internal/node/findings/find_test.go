@@ -197,8 +197,8 @@ var cases = []struct {
 		w.queue("a", "k", "h", "t")
 	}},
 	{"a paused cluster comes first", "critical cluster_held, critical hazard a", "", func(w *world) { w.cluster.Held = true; w.has("hazard", "h", wire.Branch{Hazard: "unknown"}) }},
-	{"slow", "critical service_silent a", "--action-timeout", func(w *world) { w.fails(time.Hour, timedOut) }},
-	{"slow, and owes nothing", "notice service_silent a", "--action-timeout", func(w *world) {
+	{"calls time out", "critical service_silent a", "--action-timeout", func(w *world) { w.fails(time.Hour, timedOut) }},
+	{"calls time out, and it owes nothing", "notice service_silent a", "--action-timeout", func(w *world) {
 		w.fails(time.Hour, timedOut)
 		w.a.Health.InDoubt, w.a.OpenTransactions = 0, 0
 	}},

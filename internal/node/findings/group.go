@@ -84,7 +84,7 @@ func (f *Finding) section() section {
 }
 
 // groupKey is what the members of a group have in common. It includes the cases, because a service that is down and
-// a service that is slow have findings of the same kind, but need different advice.
+// a service whose calls time out have findings of the same kind, but need different advice.
 type groupKey struct {
 	kind     Kind
 	severity Severity

@@ -5,6 +5,13 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
+// The first remedy for any timeout. A frozen process still accepts connections, so a timeout does not show that a service
+// is alive. If it is not, a longer timeout only keeps keys locked for longer.
+const (
+	frozenCase   = "It is frozen or overloaded"
+	frozenAdvice = "Check that it is alive: send it a request, and look at its log and its load. Restart it if it hangs."
+)
+
 // remediesFor returns the remedies that are known for the error of a call to a service, if any. They come first in a
 // finding. A text only selects advice here: it never decides whether the service is running.
 func remediesFor(v *wire.Service, cause failure.Cause, lastError string) []Remedy {
@@ -12,8 +19,10 @@ func remediesFor(v *wire.Service, cause failure.Cause, lastError string) []Remed
 	wake := func(when, advice string) []Remedy { return []Remedy{wakeRemedy(v.Name, when, advice)} }
 	switch wire.CauseOf(cause, lastError) {
 	case failure.Slow:
-		return advise("It is slow",
-			"Register it with a longer timeout: --action-timeout for an action, --prepare-timeout or --finish-timeout for other calls.")
+		return append(wake(frozenCase, frozenAdvice), Remedy{
+			Case:   "It responds, but needs more time",
+			Advice: "Register it with a longer timeout: --action-timeout for an action, --prepare-timeout or --finish-timeout for other calls.",
+		})
 	case failure.ErrorInBody:
 		return errorBodyRemedies("an HTML page, or JSON without a constant member")
 	case failure.WrongResponder:
@@ -35,8 +44,8 @@ func remediesFor(v *wire.Service, cause failure.Cause, lastError string) []Remed
 		return statusURLRemedies(v)
 	case failure.VoteOverdue:
 		return []Remedy{
+			{Case: frozenCase, Advice: frozenAdvice},
 			{Case: "A prepare waits for a lock in its database", Advice: "End the transaction of the session that holds the lock."},
-			{Case: "It hangs or is overloaded", Advice: "Check its log and its load."},
 			{Case: "Its prepares need that long", Advice: "Give the transactions a longer timeout."},
 		}
 	case failure.LockConflict:

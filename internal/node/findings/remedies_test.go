@@ -72,8 +72,8 @@ func TestKnownErrorGetsItsRemedyFirst(t *testing.T) {
 		`status 200 without {"outcome":"committed"}: {}`:                            "The service itself sends that response",
 		wire.StatusNotFound + ": commit returned unknown; status: status 404":       "It has no status endpoint",
 		`no_destination: messages[0]: stream "ORDERS" is sealed`:                    "Its stream is sealed",
-		wire.VoteOverdue:        "A prepare waits for a lock in its database",
 		"status 429: slow down": "It has a rate limit",
+		"no vote within the transaction's timeout: the service is slow, or waits for a lock in its database": "It is frozen or overloaded",
 	} {
 		for kind, place := range errorPlaces {
 			w := calm()
@@ -81,6 +81,25 @@ func TestKnownErrorGetsItsRemedyFirst(t *testing.T) {
 			place(w, lastError)
 			if found := NewCache(w).Get().Findings; len(found) != 1 || found[0].Kind != kind || found[0].Remedies[0].Case != want {
 				t.Errorf("%s: findings = %+v, want %s with the remedy %q", lastError, found, kind, want)
+			}
+		}
+	}
+}
+
+// A timeout does not show whether a service is frozen or only late.
+func TestTimeoutGetsAdviceToCheckTheServiceBeforeALongerTimeout(t *testing.T) {
+	for _, lastError := range []string{timedOut, wire.VoteOverdue} {
+		for kind, place := range errorPlaces {
+			w := calm()
+			place(w, lastError)
+			found := NewCache(w).Get().Findings
+			if len(found) != 1 || found[0].Kind != kind {
+				t.Fatalf("%s: findings = %+v, want %s", lastError, found, kind)
+			}
+			f := found[0]
+			if strings.Contains(fmt.Sprint(f), "slow") || !strings.Contains(f.Remedies[0].Advice, "is alive") ||
+				!strings.Contains(fmt.Sprint(f.Remedies[1:]), "longer timeout") {
+				t.Errorf("%s: %+v", kind, f)
 			}
 		}
 	}

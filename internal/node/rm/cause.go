@@ -28,7 +28,7 @@ func TimedOut(p Phase, timeout time.Duration) Result {
 	case p.IsAction():
 		setting = "the action's timeout (--action-timeout)"
 	}
-	reason := "no answer within " + timeout.String() + ": if the service is slow, raise " + setting
+	reason := "no answer within " + timeout.String() + ": check that the service is alive; if it only needs more time, raise " + setting
 	return Result{Cause: failure.Slow, Reason: reason, TimedOut: true}
 }
 

@@ -8,7 +8,7 @@ type Cause string
 // The causes that the API reports.
 const (
 	SignatureRefused Cause = "SIGNATURE_REFUSED" // the service cannot authenticate the coordinator
-	Slow             Cause = "SLOW"              // the attempt timed out
+	Slow             Cause = "SLOW"              // the attempt timed out; the service may be frozen, so no text calls it slow
 	InProgress       Cause = "IN_PROGRESS"       // an action responded with 202
 	ErrorInBody      Cause = "ERROR_IN_BODY"     // an action responded with a successful status and an HTML page or a JSON error
 	Unavailable      Cause = "UNAVAILABLE"       // the service reported that it cannot serve any call

@@ -17,10 +17,12 @@ const (
 	StatusNotFound  = "the status URL responds with 404"
 	WithoutOutcome  = `without {"outcome":`
 	BodyUndescribed = "the body matches nothing in the action's"
-	VoteOverdue     = "no vote within the transaction's timeout: the service is slow, or waits for a lock in its database"
+	VoteOverdue     = noVoteInTime + ": the service may be frozen or overloaded, or wait for a lock in its database"
 	CodeUnlisted    = `which the action lists in neither "refused" nor "done"`
 	Unencodable     = "the request cannot be built with the registered types"
 	NotGRPC         = "the connection ended before the server spoke gRPC"
+
+	noVoteInTime = "no vote within the transaction's timeout"
 )
 
 // textRule gives a meaning to the texts that contain one of its phrases. A phrase that starts with ^ must begin the text.
@@ -62,7 +64,7 @@ var causeRules = slices.Concat([]textRule[failure.Cause]{
 	{failure.StatusNotFound, []string{"^" + StatusNotFound + ": "}},
 }, responseRules, []textRule[failure.Cause]{
 	{failure.LockConflict, []string{"^status 503, a lock conflict"}},
-	{failure.VoteOverdue, []string{"^" + VoteOverdue}},
+	{failure.VoteOverdue, []string{"^" + noVoteInTime}},
 	{failure.Unencodable, []string{"^not sent: " + Unencodable}},
 	{failure.NotGRPC, []string{"^" + NotGRPC}},
 	{failure.CodeUnlisted, []string{CodeUnlisted}},
