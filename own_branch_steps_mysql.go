@@ -53,10 +53,6 @@ func (b *xaBranch) mark(ctx context.Context, conn contextConn, number int, certa
 	return nil
 }
 
-func (*xaBranch) markIfFree(context.Context, int) (busy bool, err error) {
-	return false, errNeedsConnector
-}
-
 // checkMarkers returns ErrStepRolledBack unless all these markers have survived.
 func (b *xaBranch) checkMarkers(ctx context.Context, needed []int) error {
 	if len(needed) == 0 {

@@ -15,6 +15,9 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/stdlib"
+
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/demo/shop"
 	"github.com/assent-tx/assent/internal/test/support/testkit"
@@ -48,8 +51,7 @@ func openChangedRows(t *testing.T, cfg shop.Config, broker *shop.Kind) *changedR
 	c.Shop, err = shop.Open(t.Context(), cfg)
 	testkit.NoError(c.t, err)
 	t.Cleanup(c.Close)
-	c.db, err = sql.Open("pgx", cfg.Parts[0].DSN())
-	testkit.NoError(c.t, err)
+	c.db = sql.OpenDB(assent.Connector(stdlib.GetConnector(*testkit.Must(pgx.ParseConfig(cfg.Parts[0].DSN())))))
 	c.db.SetMaxIdleConns(32)
 	t.Cleanup(func() { c.db.Close() })
 	c.client, err = assent.New(assent.Config{Endpoints: c.Cluster.URLs()})

@@ -29,7 +29,7 @@ func TestShopStaysConsistentAcrossAgentRestarts(t *testing.T) {
 	const buyers, ordersEach, browsers, rows = 40, 3, 12, 8
 	s := &system{Coordinator: assenttest.Start(t), server: pgtest.Start(t, "max_prepared_transactions = 100")}
 	dsn := migrateShop(t, s.server, rows)
-	db, err := sql.Open("pgx", dsn)
+	db, err := openShop(dsn)
 	testkit.NoError(t, err)
 	t.Cleanup(func() { db.Close() })
 	db.SetMaxOpenConns(10)

@@ -43,6 +43,12 @@ func (s *system) charges() callee {
 	return s.enlists(assent.StepOperation{Operation: assent.Operation{Service: "wallet", Payload: 30}})
 }
 
+func (s *system) reads() callee {
+	return s.enlists(assent.StepOperation{Now: true, Operation: assent.Operation{
+		Service: "wallet", Payload: 30, Locks: []assent.Lock{assent.Shared("k")},
+	}})
+}
+
 // joins returns a service that joins with these keys, and then runs step.
 func (s *system) joins(step stepIn, locks ...assent.Lock) callee {
 	return func(ctx context.Context, header http.Header) error {
@@ -55,14 +61,11 @@ func (s *system) joins(step stepIn, locks ...assent.Lock) callee {
 // callsInSavepoints runs on every pool that can write markers. It needs the service "wallet".
 func (s *system) callsInSavepoints(t *testing.T, shop assent.OwnDatabase) {
 	charge, nothing := calling(t, s.charges()), calling(t, doesNothing)
-	reads := s.enlists(assent.StepOperation{Now: true, Operation: assent.Operation{
-		Service: "wallet", Payload: 30, Locks: []assent.Lock{assent.Shared("k")},
-	}})
 	s.wantOutcomes(t, shop, []stepCase{
 		{"a call that writes", undone, rolledBack(charge)},
 		{"a call that writes, before other calls", undone, inOrder(rolledBack(charge), nothing, charge, execute(`SELECT 1`))},
 		{"a call that does nothing", "", rolledBack(nothing)},
-		{"a call that reads", "", rolledBack(calling(t, reads))},
+		{"a call that reads", "", rolledBack(calling(t, s.reads()))},
 		{"writing calls around the savepoint", "", inOrder(charge, rolledBack(nothing), charge, execute(`SELECT 1`))},
 		{"steps around a call that does nothing", "", inOrder(pay, rolledBack(nothing), pay, execute(`SELECT 1`))},
 		{"a call does not replace a lost step", undone, inOrder(rolledBack(pay), nothing, execute(`SELECT 1`))},

@@ -39,16 +39,16 @@ func (s *system) postgresRoundTrips(t *testing.T) {
 	s.Service("counted")
 	for steps := range 2 {
 		_, err := s.run(t, func(ctx context.Context, tx *assent.Tx) error {
-			return tx.Own(ctx, shop, func(ctx context.Context, _ *sql.Tx) error {
+			return tx.Own(ctx, shop, func(ctx context.Context, local *sql.Tx) error {
 				requests = 0 // a new or idle connection has taken requests of its own
-				if steps == 0 {
-					return nil
+				for range steps {
+					testkit.NoError(t, tx.Defer(ctx, "counted", 1))
 				}
-				return tx.Defer(ctx, "counted", 1)
+				return statements(`SELECT 1`)(ctx, local) // a step needs its marker only if a statement follows
 			})
 		})
 		testkit.NoError(t, err)
-		if want := steps + 2; requests != want { // each step's count, the seal with the prepare, and ROLLBACK
+		if want := steps + 3; requests != want { // each step's marker, the statement, the seal with the prepare, and ROLLBACK
 			t.Errorf("with %d steps, got %d requests after the entry, want %d", steps, requests, want)
 		}
 	}

@@ -187,7 +187,7 @@ func (s *system) namedRejected(t *testing.T) {
 }
 
 func (s *system) boundedShop(t *testing.T, connections int) assent.OwnDatabase {
-	db, err := sql.Open("pgx", s.server.DSN("shop"))
+	db, err := openShop(s.server.DSN("shop"))
 	testkit.NoError(t, err)
 	t.Cleanup(func() { db.Close() })
 	db.SetMaxOpenConns(connections)

@@ -12,7 +12,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/stdlib"
@@ -78,34 +77,22 @@ func (s *system) postgresPools(t *testing.T) {
 	viaPgx := stdlib.GetConnector(*testkit.Must(pgx.ParseConfig(s.server.DSN("shop"))))
 	viaPq := testkit.Must(pq.NewConnector(s.server.DSN("shop")))
 	s.Service("wallet").Action("book")
-	t.Run("plain pgx", func(t *testing.T) {
-		shop := s.shopThrough(t, viaPgx)
-		s.savepoints(t, shop)
-		s.overlaps(t, shop)
-		s.waitsForRows(t, shop)
-	})
 	t.Run("pgx", func(t *testing.T) { s.wrappedPools(t, viaPgx) })
 	t.Run("pq", func(t *testing.T) { s.wrappedPools(t, viaPq) })
 	t.Run("plain pq", func(t *testing.T) { s.refusesSteps(t, s.shopThrough(t, viaPq)) })
-	t.Run("plain pgx beneath a wrapper", func(t *testing.T) { s.refusesSteps(t, s.shopThrough(t, traced{viaPgx})) })
+	t.Run("plain pgx", func(t *testing.T) { s.refusesSteps(t, s.shopThrough(t, viaPgx)) })
+	t.Run("a join on a plain pool", func(t *testing.T) { s.refusesStepsOfJoin(t, s.shopThrough(t, viaPgx)) })
+	t.Run("broken connections", func(t *testing.T) { s.brokenConnections(t, viaPq) })
 	t.Run("a step beside a slow statement", func(t *testing.T) {
-		for _, c := range []driver.Connector{viaPgx, viaPq} {
-			s.wantOutcomes(t, s.shopThrough(t, c), []stepCase{
-				{"a read", "", s.besideSlowStatement(t, read)},
-				{"a write that is canceled", notCounted, s.besideSlowStatement(t, func(ctx context.Context, tx *assent.Tx, local *sql.Tx) error {
-					ctx, cancel := context.WithTimeout(ctx, time.Millisecond)
-					defer cancel()
-					return pay(ctx, tx, local)
-				})},
-			})
-		}
+		s.wantOutcomes(t, s.shopThrough(t, viaPgx), []stepCase{{"a read on a plain pool", "", s.besideSlowStatement(t, read)}})
+		s.wantOutcomes(t, s.shop, []stepCase{{"a write", "", s.besideSlowStatement(t, pay)}})
 	})
 	t.Run("a step inside COPY", func(t *testing.T) {
 		s.stepInsideCopy(t, s.shopThrough(t, assent.Connector(viaPq)))
 		s.stepInsideCopy(t, s.shopThrough(t, assent.Connector(traced{viaPq})))
 	})
 	t.Run("a step after a failed statement", func(t *testing.T) {
-		for _, c := range []driver.Connector{viaPgx, assent.Connector(viaPgx), assent.Connector(viaPq)} {
+		for _, c := range []driver.Connector{assent.Connector(viaPgx), assent.Connector(viaPq)} {
 			afterFailure := func(step stepIn) stepIn {
 				return rolledBack(func(ctx context.Context, tx *assent.Tx, local *sql.Tx) error {
 					wantError(t, statements(`SELECT 1/0`)(ctx, local), "division by zero")
@@ -311,21 +298,59 @@ func book(t *testing.T) stepIn {
 	}
 }
 
-func (s *system) waitsForRows(t *testing.T, shop assent.OwnDatabase) {
-	s.wantOutcomes(t, shop, []stepCase{{"a step for each row", remedy, forEachRow(book(t))}})
-}
-
-// refusesSteps checks a pool that cannot tell whether its rows are open.
+// refusesSteps checks a pool without Connector, whose branches may only lock and read at other services.
 func (s *system) refusesSteps(t *testing.T, shop assent.OwnDatabase) {
+	charge, reads := calling(t, s.charges()), calling(t, s.reads())
 	s.wantOutcomes(t, shop, []stepCase{
 		{"no step", "", execute(`SAVEPOINT s`, `ROLLBACK TO SAVEPOINT s`)},
 		{"a read", "", rolledBack(forEachRow(read))},
 		{"a lock", "", lock},
-		{"a call for each row", "", forEachRow(calling(t, s.charges()))},
+		{"a call that does nothing", "", rolledBack(calling(t, doesNothing))},
+		{"a call that reads, for each row", "", forEachRow(reads)},
 		{"an action", remedy, book(t)},
 		{"a deferred operation", remedy, pay},
 		{"an immediate operation that turns out to write", remedy, now()},
+		{"a call that writes", remedy, charge},
+		{"a call that writes for each row, rolled back", remedy, rolledBack(forEachRow(charge))},
 	})
+	testkit.NoError(t, s.Client.Run(t.Context(), func(ctx context.Context, tx *assent.Tx) error {
+		writes := inOrder(pay, charge) // before and after the branch
+		return errors.Join(writes(ctx, tx, nil), tx.Own(ctx, shop, statements(insertOrder(tx.ID()))), writes(ctx, tx, nil))
+	}))
+}
+
+// A join on a plain pool fails its caller's transaction, even if both services ignore the errors.
+func (s *system) refusesStepsOfJoin(t *testing.T, shop assent.OwnDatabase) {
+	for name, step := range map[string]stepIn{"a step": pay, "a call": calling(t, s.charges())} {
+		t.Run(name, func(t *testing.T) {
+			id, err := s.run(t, func(_ context.Context, tx *assent.Tx) error {
+				wantError(t, s.Client.Join(t.Context(), tx.Headers(), shop, func(ctx context.Context, local *sql.Tx) error {
+					_ = step(ctx, assent.JoinedTx(ctx), local)
+					return statements(insertOrder(tx.ID()))(ctx, local)
+				}), remedy)
+				return nil
+			})
+			wantError(t, err, "aborted")
+			s.wantRows(t, id, id, 0, 0)
+		})
+	}
+}
+
+// The server has closed every idle connection, as at a restart.
+func (s *system) brokenConnections(t *testing.T, c driver.Connector) {
+	shop := s.shopThrough(t, assent.Connector(c))
+	const idle = 4 // more than database/sql tries before it opens a new one
+	shop.DB.SetMaxIdleConns(idle)
+	var conns []*sql.Conn
+	for range idle {
+		conns = append(conns, testkit.Must(shop.DB.Conn(t.Context())))
+	}
+	for _, conn := range conns {
+		var pid int
+		testkit.NoError(t, errors.Join(conn.QueryRowContext(t.Context(), `SELECT pg_backend_pid()`).Scan(&pid), conn.Close()))
+		testkit.Must(s.shop.DB.ExecContext(t.Context(), `SELECT pg_terminate_backend($1, 60000)`, pid))
+	}
+	s.wantOutcomes(t, shop, []stepCase{{"a step, rolled back", undone, rolledBack(pay)}, {"a step", "", pay}})
 }
 
 func (s *system) stepInsideCopy(t *testing.T, shop assent.OwnDatabase) {

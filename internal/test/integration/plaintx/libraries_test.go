@@ -64,10 +64,8 @@ func openMySQL(t *testing.T, dsn string) *sql.DB {
 	return db
 }
 
-// openPgx returns a pool without assent.Connector, which only pgx can do without.
 func openPgx(t *testing.T, dsn string) *sql.DB {
-	db, err := sql.Open("pgx", dsn)
-	testkit.NoError(t, err)
+	db := sql.OpenDB(assent.Connector(stdlib.GetConnector(*testkit.Must(pgx.ParseConfig(dsn)))))
 	t.Cleanup(func() { _ = db.Close() })
 	return db
 }
