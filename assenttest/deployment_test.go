@@ -42,7 +42,7 @@ func mustBill(t *testing.T, c *assenttest.Coordinator, fields string) {
 	got := testkit.Value(c.Client.Submit(t.Context(), assent.Submission{Operations: []assent.Operation{
 		{Service: "billing", Payload: json.RawMessage(`{"op":"bill",` + fields + `}`)},
 	}}))(t)
-	if result := string(got.Branches[0].Results[0]); result != "{"+fields+"}" {
+	if result := string(got.Branches[0].RawResults[0]); result != "{"+fields+"}" {
 		t.Errorf("the result is %s, want the fields %s", result, fields)
 	}
 	if keys := testkit.Value(c.Client.Get(t.Context(), got.ID))(t).Keys; len(keys) != 1 || keys[0].Key != "account/7" {

@@ -132,7 +132,7 @@ func (r *Recorder) vote(ctx context.Context, operations []assent.Operation) (bra
 			return branches, abortFor(op, operations[:n], err)
 		}
 		if op.Action != "" {
-			branches = append(branches, assent.Branch{Service: op.Service, Action: op.Action, Result: result})
+			branches = append(branches, assent.Branch{Service: op.Service, Action: op.Action, RawResult: result})
 			continue
 		}
 		i := slices.IndexFunc(branches, func(b assent.Branch) bool { return b.Service == op.Service && b.Action == "" })
@@ -140,7 +140,7 @@ func (r *Recorder) vote(ctx context.Context, operations []assent.Operation) (bra
 			i = len(branches)
 			branches = append(branches, assent.Branch{Service: op.Service})
 		}
-		branches[i].Results = append(branches[i].Results, result)
+		branches[i].RawResults = append(branches[i].RawResults, result)
 	}
 	return branches, nil
 }

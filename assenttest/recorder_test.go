@@ -52,7 +52,7 @@ func TestRecorderListsACommitOnce(t *testing.T) {
 	var first, second localWork
 	local, results := first.tx(), ""
 	local.BeforeCommit = func(_ context.Context, prepared *assent.Transaction) error {
-		results = fmt.Sprintf("%s", prepared.Branches[0].Results)
+		results = fmt.Sprintf("%s", prepared.Branches[0].RawResults)
 		return nil
 	}
 	_, err := r.Client.Commit(t.Context(), local, debit("order/1", 30))

@@ -61,7 +61,7 @@ func TestScriptedResponsesReachTheClient(t *testing.T) {
 			}
 			other.Committed(1)
 			i := slices.IndexFunc(got.Branches, func(b assent.Branch) bool { return b.Service == "told" })
-			if results, err := json.Marshal(got.Branches[i].Results); err != nil || string(results) != c.results {
+			if results, err := json.Marshal(got.Branches[i].RawResults); err != nil || string(results) != c.results {
 				t.Errorf("results %s, %v", results, err)
 			}
 			if c.outcome == participant.OutcomeCommitted {

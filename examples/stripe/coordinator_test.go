@@ -112,7 +112,7 @@ func TestChargesMatchTransactionOutcomes(t *testing.T) {
 		return lost(run)
 	}
 
-	if result := submit("committed", "charge", s.charge).Branches[0].Result; string(result) != charged.says {
+	if result := submit("committed", "charge", s.charge).Branches[0].RawResult; string(result) != charged.says {
 		t.Errorf("the result is %s", result)
 	}
 	submit("aborted ACTION_REFUSED sold out", "charge refund", s.charge, ship)

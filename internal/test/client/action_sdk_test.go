@@ -126,7 +126,7 @@ func TestSubmitExecutesAndUndoesSDKActions(t *testing.T) {
 				switch {
 				case errors.As(err, &aborted) && aborted.Reason == w.reason:
 					inn.ends(t, c, s.ID, "aborted", w.journal)
-				case err == nil && w.reason == "" && (try > 0 || string(got.Branches[0].Result) == "101"):
+				case err == nil && w.reason == "" && (try > 0 || string(got.Branches[0].RawResult) == "101"):
 					inn.ends(t, c, s.ID, "committed", w.journal)
 				default:
 					t.Fatalf("unexpected outcome %+v, %v", got, err)

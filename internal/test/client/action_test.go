@@ -86,7 +86,7 @@ func TestSubmitDistinguishesOmittedAndEmptyActionFields(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if b := got.Branches[0]; b.Action != "book" || b.When != "before_commit" || string(b.Result) != `{"room":12}` {
+	if b := got.Branches[0]; b.Action != "book" || b.When != "before_commit" || string(b.RawResult) != `{"room":12}` {
 		t.Errorf("the response was decoded as %+v", b)
 	}
 	r.expect(t, ` {"operations":[`+

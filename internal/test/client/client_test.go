@@ -227,7 +227,7 @@ func TestSubmitReportsOutcomesAndIsIdempotent(t *testing.T) {
 		{Service: "bank-b", Payload: posting("s1", 2, 30), Locks: []assent.Lock{assent.Exclusive("accounts/2")}},
 	}}
 	r, err := c.Submit(t.Context(), s)
-	if err != nil || r.State != "committed" || r.ID != s.ID || len(r.Branches) != 2 || len(r.Branches[0].Results) != 1 {
+	if err != nil || r.State != "committed" || r.ID != s.ID || len(r.Branches) != 2 || len(r.Branches[0].RawResults) != 1 {
 		t.Fatalf("transaction = %+v, %v; want it committed with two branches and their results", r, err)
 	}
 	if again, err := c.Submit(t.Context(), s); err != nil || !again.Replayed {

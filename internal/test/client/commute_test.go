@@ -61,7 +61,7 @@ func TestCommutingOperationsShareTheirKey(t *testing.T) {
 			t.Error(err)
 			return
 		}
-		if results := fmt.Sprintf("%s", got.Branches[0].Results); got.State != "committed" || results != "[70 null]" || !strings.Contains(fmt.Sprint(got.Keys), "commute") {
+		if results := fmt.Sprintf("%s", got.Branches[0].RawResults); got.State != "committed" || results != "[70 null]" || !strings.Contains(fmt.Sprint(got.Keys), "commute") {
 			t.Errorf("state = %s, results = %s, keys = %v; want committed, [70 null] and a key in mode commute", got.State, results, got.Keys)
 		}
 	}

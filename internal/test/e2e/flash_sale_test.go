@@ -231,7 +231,7 @@ func (s *flashSale) read(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if len(done.Branches[0].Results) == 0 || len(done.Branches[1].Results) == 0 { // a kill can lose results
+	if len(done.Branches[0].RawResults) == 0 || len(done.Branches[1].RawResults) == 0 { // a kill can lose results
 		return nil
 	}
 	item, itemErr := recipeRowOf(done.Branches[0])

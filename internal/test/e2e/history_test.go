@@ -223,7 +223,7 @@ func (h *history) submit(ctx context.Context, process int, mops []check.Mop) err
 		var results []json.RawMessage
 		for _, b := range r.Branches {
 			if b.Service == service {
-				results = b.Results
+				results = b.RawResults
 			}
 		}
 		n := taken[service]

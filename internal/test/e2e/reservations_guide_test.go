@@ -264,8 +264,8 @@ type recipeRow struct{ Balance, Available int }
 
 func recipeRowOf(b assent.Branch) (recipeRow, error) {
 	var result struct{ Statements []struct{ Rows []recipeRow } }
-	if len(b.Results) != 1 || json.Unmarshal(b.Results[0], &result) != nil || len(result.Statements) != 1 || len(result.Statements[0].Rows) != 1 {
-		return recipeRow{}, fmt.Errorf("results of %s = %s, want one row", b.Service, b.Results)
+	if len(b.RawResults) != 1 || json.Unmarshal(b.RawResults[0], &result) != nil || len(result.Statements) != 1 || len(result.Statements[0].Rows) != 1 {
+		return recipeRow{}, fmt.Errorf("results of %s = %s, want one row", b.Service, b.RawResults)
 	}
 	return result.Statements[0].Rows[0], nil
 }

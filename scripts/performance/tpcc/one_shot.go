@@ -59,7 +59,7 @@ func (s oneShotSession) now(ctx context.Context, calls ...call) ([]rows, error) 
 	}
 	byService := map[string][]json.RawMessage{}
 	for _, b := range committed.Branches {
-		byService[b.Service] = b.Results
+		byService[b.Service] = b.RawResults
 	}
 	encoded := make([]json.RawMessage, len(calls))
 	for i, c := range calls {

@@ -157,7 +157,7 @@ func (s *system) storesResult(t *testing.T) {
 	s.Service("cards").Action("charge").Answer(assenttest.Yes("ch_1"))
 	local, order := s.order(t)
 	local.BeforeCommit = func(ctx context.Context, prepared *assent.Transaction) error {
-		return local.Exec(ctx, insertOrder(strings.Trim(string(prepared.Branches[1].Result), `"`)))
+		return local.Exec(ctx, insertOrder(strings.Trim(string(prepared.Branches[1].RawResult), `"`)))
 	}
 	submission := payment(order)
 	submission.Operations = append(submission.Operations, assent.Operation{Service: "cards", Action: "charge", Payload: order})

@@ -29,7 +29,7 @@ func (s *system) commits(t *testing.T) {
 	submission.Operations = append(submission.Operations, assent.Operation{Service: "mail", Action: "send", Payload: order})
 	got, err := s.Client.Commit(t.Context(), local, submission)
 	testkit.NoError(t, err)
-	if got.State != "committed" || got.Replayed || fmt.Sprintf("%s", got.Branches[0].Results) != `["receipt"]` {
+	if got.State != "committed" || got.Replayed || fmt.Sprintf("%s", got.Branches[0].RawResults) != `["receipt"]` {
 		t.Errorf("result = %+v", got)
 	}
 	s.want(t, order, 1, 1)

@@ -106,7 +106,7 @@ func (s *system) reservesFirst(t *testing.T) {
 		submission.Operations, submission.Timeout = payment(order).Operations, payment(order).Timeout
 		got, err := s.Client.ReserveFirst(t.Context(), submission, poolOf(s.db)(insertThen(order,
 			func(_ context.Context, _ assent.LocalTx, prepared *assent.Transaction) error {
-				results += fmt.Sprintf("%s", prepared.Branches[0].Results)
+				results += fmt.Sprintf("%s", prepared.Branches[0].RawResults)
 				return nil
 			})))
 		testkit.NoError(t, err)

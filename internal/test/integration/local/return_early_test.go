@@ -38,7 +38,7 @@ func (s *system) retryAfterEarlyReturn(t *testing.T) {
 		submission.Operations, submission.Timeout = payment(first).Operations, payment(first).Timeout
 		got, err := client.Commit(t.Context(), local, submission)
 		testkit.NoError(t, err)
-		if got.State != "committing" || fmt.Sprintf("%s", got.Branches[0].Results) != `["receipt"]` {
+		if got.State != "committing" || fmt.Sprintf("%s", got.Branches[0].RawResults) != `["receipt"]` {
 			t.Errorf("result = %+v", got)
 		}
 

@@ -54,7 +54,7 @@ func serializableAcrossShards(c *cell) {
 				if err != nil {
 					return err
 				}
-				for _, result := range got.Branches[0].Results {
+				for _, result := range got.Branches[0].RawResults {
 					results += string(result)
 				}
 			}
