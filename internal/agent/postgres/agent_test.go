@@ -76,6 +76,7 @@ func TestAgentSuiteOnASharedServer(t *testing.T) {
 		"hidden functions keep checks deferred":              hiddenFunctionsKeepChecksDeferred,
 		"the fast path takes JSON lists":                     fastPathTakesJSONLists,
 
+		"deleted rows are never omitted":               deletedRowsAreNeverOmitted,
 		"a batch reports its first failure":            batchReportsItsFirstFailure,
 		"a batch has the limits on results":            batchHasTheLimitsOnResults,
 		"last writes are refused at their position":    lastWritesAreRefusedAtTheirPosition,
@@ -380,6 +381,32 @@ func results(t *testing.T, b *fixture) {
 		t.Errorf("a duplicate got %s", again.Results)
 	}
 	finish(t, a, id, participant.PhaseRollback, participant.OutcomeRolledBack)
+}
+
+func deletedRowsAreNeverOmitted(t *testing.T, b *fixture) {
+	dsn := b.database(t)
+	a, db := start(t, dsn, nil), open(t, dsn)
+	large := func(sql string) (operations []string) {
+		for id := 1; id <= 3; id++ {
+			operations = append(operations, op(fmt.Sprintf(`{"sql":%q,"args":[%d]}`, fmt.Sprintf(sql, "RETURNING repeat('x', 200000)"), id)))
+		}
+		return operations
+	}
+	for _, sql := range []string{"DELETE FROM account WHERE id = $1 %s", "WITH gone AS (DELETE FROM account WHERE id = $1 %s) SELECT * FROM gone"} {
+		for _, onePhase := range []bool{false, true} {
+			call := prepareCall(newID(), large(sql)...)
+			call.OnePhase = onePhase
+			vote(t, a, call, "no", "the rows that it has deleted cannot be returned")
+		}
+	}
+	if n := queryValue[int](t, db, "SELECT count(*) FROM account"); n != 10 {
+		t.Errorf("%d of 10 accounts are left", n)
+	}
+	id := newID()
+	if v := vote(t, a, prepareCall(id, large("UPDATE account SET balance = 1 WHERE id = $1 %s")...), "yes", ""); !v.ResultsOmitted {
+		t.Errorf("the vote has %d results, want them omitted", len(v.Results))
+	}
+	finish(t, a, id, participant.PhaseCommit, participant.OutcomeCommitted)
 }
 
 func readOnly(t *testing.T, b *fixture) {

@@ -28,6 +28,7 @@ type groupScript = agentlink.Group[participant.Call, participant.Vote]
 // groupRun is the progress of one group.
 type groupRun struct {
 	script   groupScript
+	dialect  Dialect
 	blocked  *blockedKeys
 	finished []*member // their results hold if the group commits
 	deferred []*member // they need a group of their own, because this one has too few savepoints left
@@ -206,10 +207,14 @@ func (r *groupRun) try(ctx context.Context, tx GroupTx, candidates []*member, ru
 	err := tx.Try(ctx, rows, work)
 	if err == nil {
 		for _, m := range members {
-			if m.prepares() {
-				m.vote = r.script.Accept(m.call, m.plan.voteResults(m.Steps, m.Results))
-				r.refusals = 0
+			if !m.prepares() {
+				continue
 			}
+			results, no := m.plan.voteResults(r.dialect, m.Steps, m.Results)
+			if no != nil { // only the whole group can still be undone; the call gets this vote when it runs alone
+				return no
+			}
+			m.vote, r.refusals = r.script.Accept(m.call, results), 0
 		}
 		r.finished = append(r.finished, members...)
 		return nil

@@ -248,15 +248,15 @@ func (p plan) endingSteps(phase participant.Phase, onePhase bool) []Step {
 	return steps
 }
 
-// voteResults returns the results to send with the vote, given the prepare's steps and their results.
-func (p plan) voteResults(steps []Step, results []Result) []json.RawMessage {
+// voteResults is Dialect.VoteResults, given the prepare's steps and their results.
+func (p plan) voteResults(d Dialect, steps []Step, results []Result) ([]json.RawMessage, error) {
 	results = results[slices.IndexFunc(steps, func(s Step) bool { return !s.rehearsed }):]
 	for i, in := range p {
 		if !in.hasResult() {
 			results[i] = Result{Encoded: json.RawMessage(null)}
 		}
 	}
-	return VoteResults(results[:len(p)])
+	return d.VoteResults(results[:len(p)])
 }
 
 // keys returns the keys that the branch may write, in order. The keys only guide scheduling, so it does not matter if

@@ -108,12 +108,16 @@ func (r *Reservations) Prepare(ctx context.Context, c *participant.Call) (v part
 		if err == nil {
 			results, err = r.runPrepare(ctx, tx, p.keyLocks(), steps)
 		}
+		var encoded []json.RawMessage
+		if err == nil {
+			encoded, err = p.voteResults(r.catalog.dialect, steps, results)
+		}
 		r.metrics.CountVote(err, false)
 		if err != nil {
 			return nil, err
 		}
 		p.markProven(steps, results)
-		return p.voteResults(steps, results), nil
+		return encoded, nil
 	})
 	var direct *member
 	if unfit == nil && r.hasStored(p) {
