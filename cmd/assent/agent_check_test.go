@@ -21,9 +21,9 @@ func TestAgentCheckValidatesOperationsWithoutWriting(t *testing.T) {
 			const reserving = "  hold:\n    example: {}\n    reserve: [{sql: UPDATE counter SET n = n + 1}]\n" +
 				"    confirm: [{sql: UPDATE counter SET n = 5 WHERE n = %d, expect: {rows: 1}}]\n" +
 				"    cancel: [{sql: UPDATE counter SET n = 6 WHERE n = %d, expect: {rows: 1}}]\n"
-			unscaled := func(change string) string {
+			unscaled := func(query string) string {
 				placeholder := map[string]string{"postgres": "$1", "mysql": "?"}[kind]
-				return `  b: {params: {by: number}, statements: [{sql: "UPDATE counter SET ` + change + placeholder + `", args: by}]}`
+				return `  b: {params: {by: number}, statements: [{sql: "` + query + placeholder + `", args: by}]}`
 			}
 			for _, c := range []struct {
 				more string
@@ -34,8 +34,8 @@ func TestAgentCheckValidatesOperationsWithoutWriting(t *testing.T) {
 				{fmt.Sprintf(reserving, 0, 1), []string{"line 6: operation hold: the example fails in confirm"}},
 				{fmt.Sprintf(reserving, 1, 0), []string{"line 6: operation hold: the example fails in cancel", "cancel[0]"}},
 				{"      - sql: DELETE FROM first\n      - sql: DELETE FROM second\n", []string{"line 5: operation add", "line 6: operation add"}},
-				{unscaled("n = n + 1 WHERE n < "), []string{"bank.yaml is valid"}},
-				{unscaled("n = 1.0 * "), []string{`line 5: parameter "by" of b is a number without a scale, so counter.n may round it`}},
+				{unscaled("SELECT n FROM counter WHERE n < "), []string{"bank.yaml is valid"}},
+				{unscaled("UPDATE counter SET n = 1.0 * "), []string{`line 5: parameter "by" of b is a number without a scale`}},
 				{"    locks: [a/{b}]\n", []string{"line 5: a value contains braces"}},
 			} {
 				if err := os.WriteFile(path, []byte(valid+c.more), 0o600); err != nil {

@@ -4,6 +4,7 @@ package mysql
 
 import (
 	"context"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -101,4 +102,37 @@ func TestDeclaredStatementsAreChecked(t *testing.T) {
 	} {
 		f.rejects("line 5: operation a: "+want, withOperations(t, "operations:\n  a:\n    params: {ids: 'integer[]'}\n    statements:\n      - {args: ids, sql: '"+sql+"'}\n"))
 	}
+}
+
+func TestFunctionUnderSharedKeysIsAWrite(t *testing.T) {
+	f := newFixture(t, "CREATE FUNCTION Pay() RETURNS int READS SQL DATA BEGIN UPDATE account SET balance = 0; RETURN 1; END")
+	var path string
+	file := withOperations(t, `
+operations:
+  pay: {locks: [{key: k, mode: shared}], statements: [{sql: SELECT pay()}]}
+  count: {locks: [{key: k, mode: shared}], statements: [{sql: SELECT count(*) FROM account}]}
+`)
+	a := f.open(file, func(_ *agent.Settings, s *Settings) { path = s.Operations })
+	if declared := a.Registration("http://agent").Operations; !declared["pay"].Writes || declared["count"].Writes {
+		t.Errorf("registered %+v", declared)
+	}
+	s := &Settings{Connection: agent.Connection{DSN: f.dsn}}
+	s.Operations, s.Isolation = path, "read committed"
+	report, err := s.CheckOperations(t.Context(), slog.New(slog.DiscardHandler))
+	if err != nil || len(report.Suspicions) != 1 || !strings.HasPrefix(report.Suspicions[0], "operation pay counts as a write") {
+		t.Errorf("the check reports %+v, %v", report, err)
+	}
+}
+
+func TestDeletedRowsAreNeverOmitted(t *testing.T) {
+	f := newFixture(t)
+	take := func(id string) string {
+		return op(stmt("DELETE FROM account WHERE id = ? RETURNING repeat('x', 200000) AS body", id))
+	}
+	reason := "the rows that it has deleted cannot be returned"
+	if !f.server.MariaDB {
+		reason = "Error 1064" // MySQL has no RETURNING
+	}
+	f.open().vote(prepareCall(newID(), take("1"), take("2"), take("3")), "no", reason)
+	f.expect("SELECT count(*) FROM account", "4")
 }

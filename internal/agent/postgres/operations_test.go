@@ -34,7 +34,7 @@ func declaredOperations(t *testing.T, b *fixture) {
 	const file = `
 operations:
   debit:
-    params: {account: integer, amount: number}
+    params: {account: integer, amount: {type: number, scale: 0}}
     locks: ["account/{account}"]
     statements:
       - {sql: "%s", args: [amount, account], expect: {rows: 1, message: no such account}}

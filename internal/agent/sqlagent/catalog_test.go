@@ -52,6 +52,7 @@ type testCatalog struct {
 	rejection  string       // why the coordinator rejects the agent's registration
 	onRegister func() error // runs while a change is being applied
 	missing    string       // statements that contain it fail the database's check
+	writing    []string     // the database's routines that may write
 }
 
 func newTestCatalog(t *testing.T, text string, allowSQL bool) *testCatalog {
@@ -80,6 +81,7 @@ func newTestCatalog(t *testing.T, text string, allowSQL bool) *testCatalog {
 	if err != nil {
 		t.Fatal(err)
 	}
+	c.inspector.WritingRoutines = func(context.Context) ([]string, error) { return c.writing, nil }
 	// After a start, open transactions may have the locks of a file that the agent has never seen.
 	c.isPending = true
 	c.expect(`{"op":"same"}`, "retry")

@@ -18,7 +18,7 @@ const clientSQL = `{"statements":[{"sql":"RAW"}]}`
 func openWithoutFile(t *testing.T, s *Sessions, requestSweep func(context.Context)) *testCatalog {
 	t.Helper()
 	env := &agent.Environment{Logger: slog.New(slog.DiscardHandler), RequestSweep: requestSweep}
-	c, err := s.OpenCatalog(env, PostgreSQL, nil, nil, FactTables{})
+	c, err := s.OpenCatalog(env, PostgreSQL, nil, nil, Inspector{}, FactTables{})
 	testkit.NoError(t, err)
 	return &testCatalog{t: t, Catalog: c}
 }

@@ -33,10 +33,13 @@ type template struct {
 	example     *example                                           // may be nil
 	writes      bool                                               // the file says so, or a statement shows it
 
+	calls   []string               // see calledNames; nil if the file or a statement settles whether the operation writes
+	routine atomic.Pointer[string] // see writingRoutine
+
 	// A mistake that could lose data disables the operation; see whyUnsafe.
-	mistake  string                 // the first such mistake that the parser has found, or empty
-	unscaled []unscaledWrite        // see rounding.go
-	rounding atomic.Pointer[string] // why one of unscaled may be rounded, or empty; nil until the catalog has been read
+	mistake string                   // the first such mistake that the parser has found, or empty
+	numeric atomic.Pointer[[]string] // the text parameters that fill a numeric placeholder; nil until the server has described them
+	logged  []string                 // see logRounding
 
 	handWritten bool     // the file has its reserve, confirm or cancel; only then do rehearse and mayDiffer apply
 	rehearse    *bool    // nil unless the file sets rehearse

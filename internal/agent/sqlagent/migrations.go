@@ -35,7 +35,7 @@ func (c *Catalog) deriveAndReplace(ctx context.Context, file, previous operation
 	defer c.deriving.Unlock()
 	file, problems := c.deriver().derive(ctx, file)
 	c.markMisfits(file, file, problems)
-	c.checkScales(ctx, file)
+	c.logRounding(file)
 	return c.versions.Swap(&versions{current: file, previous: previous})
 }
 
@@ -73,7 +73,10 @@ func (c *Catalog) rederive(ctx context.Context) (conclusive bool) {
 	defer c.mover.wake()
 	base := c.versions.Load()
 	file, problems := c.deriver().derive(ctx, base.current)
-	if rescaled := c.checkScales(ctx, base.current); c.markMisfits(base.current, file, problems) || rescaled {
+	changed, err := c.inspector.findRoutines(ctx, base.current)
+	c.routineFailures.Report(c.log, err, "an operation's functions could not be checked; will retry", "file", c.path)
+	c.redeclares.CompareAndSwap(false, changed)
+	if rescaled := c.logRounding(base.current); c.markMisfits(base.current, file, problems) || rescaled {
 		c.requestSweep(ctx)
 	}
 	if !maps.Equal(file, base.current) {

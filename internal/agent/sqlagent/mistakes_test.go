@@ -4,8 +4,6 @@ import (
 	"encoding/json"
 	"strings"
 	"testing"
-
-	"github.com/assent-tx/assent/participant"
 )
 
 func TestForgottenPartsAreWarnedAbout(t *testing.T) {
@@ -17,7 +15,6 @@ func TestForgottenPartsAreWarnedAbout(t *testing.T) {
 		{`params: {n: integer}, locks: ["k/{n}"], statements: [{sql: SELECT 1}]`, "", false},
 		{`params: {n: integer}, reserve: [{sql: SELECT 1}]`, "has no confirm", true},
 		{`params: {n: integer}, reserve: [{sql: SELECT 1}], confirm: []`, "nothing uses the parameter n", false},
-		{`params: {n: number}, statements: [{sql: SELECT pay($1), args: [n]}]`, "without a scale", true},
 		{`statements: [{sql: DELETE FROM t, expect: }]`, "expect is empty", true},
 		{`locks: [{key: k, mode: shared}], writes: true, reserve: [{sql: SELECT hold(1)}]`, "the function in reserve", true},
 		{`reserve: [{sql: DELETE FROM t}]`, "has no cancel", true},
@@ -102,19 +99,6 @@ func TestMisusedRehearseIsRejectedWithItsLine(t *testing.T) {
 		_, _, err := parseFile([]byte("operations:\n a: {"+fields+"}"), PostgreSQL)
 		if err == nil || !strings.HasPrefix(err.Error(), "line 2: rehearse ") {
 			t.Errorf("%s: error = %v", fields, err)
-		}
-	}
-}
-
-func TestWriteUnderSharedKeysIsDeclared(t *testing.T) {
-	for operation, want := range map[string]bool{
-		`statements: [{sql: INSERT INTO t VALUES (1)}]`:       true,
-		`statements: [{sql: SELECT append(1)}], writes: true`: true,
-		`statements: [{sql: SELECT balance(1)}]`:              false,
-	} {
-		c := newTestCatalog(t, "operations: {a: {locks: [{key: k, mode: shared}], "+operation+"}}", false)
-		if got := c.Declare(participant.Registration{}).Operations["a"].Writes; got != want || len(c.disabledOperations()) > 0 {
-			t.Errorf("%s: writes = %t, want %t; the disabled operations are %q", operation, got, want, c.disabledOperations())
 		}
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"unicode/utf8"
 )
 
-// floatScale is enough decimal places for any value that a client means to store in a float.
-const floatScale = 30
+// floatScale is enough decimal places for any double, written with up to 17 significant digits.
+const floatScale = 400
 
 var validParam = regexp.MustCompile(`^[\w-]{1,63}$`)
 

@@ -44,6 +44,8 @@ var commonCases = cases{
 	"stale decisions in a group":           staleDecisionsInGroup,
 	"a failing confirm is retried":         failingConfirmIsRetried,
 	"another instance's watermark applies": otherWatermarkApplies,
+	"written numbers need a scale":         writtenNumbersNeedAScale,
+	"deleted rows are returned or kept":    deletedRowsAreReturnedOrKept,
 }
 
 func (s server) run(t *testing.T, more cases) {
@@ -59,15 +61,16 @@ func (s server) run(t *testing.T, more cases) {
 }
 
 var postgresCases = cases{
-	"phases have their own settings":   phasesRunUnderTheirOwnSettings,
-	"settings stay in their branch":    settingsStayInTheirBranch,
-	"a slow operation avoids groups":   slowOperationAvoidsGroups,
-	"deferred constraints":             deferredConstraints,
-	"cached keys are not wasted":       cachedKeysAreNotWasted,
-	"a new trigger reads no other key": newTriggerCannotReadAnotherKey,
-	"a journal is checked as a whole":  journalIsCheckedAsAWhole,
-	"statements follow a changed type": statementsFollowAChangedType,
-	"declared changes follow a type":   declaredChangeFollowsAChangedType,
+	"phases have their own settings":    phasesRunUnderTheirOwnSettings,
+	"settings stay in their branch":     settingsStayInTheirBranch,
+	"a slow operation avoids groups":    slowOperationAvoidsGroups,
+	"deferred constraints":              deferredConstraints,
+	"cached keys are not wasted":        cachedKeysAreNotWasted,
+	"a new trigger reads no other key":  newTriggerCannotReadAnotherKey,
+	"a journal is checked as a whole":   journalIsCheckedAsAWhole,
+	"statements follow a changed type":  statementsFollowAChangedType,
+	"declared changes follow a type":    declaredChangeFollowsAChangedType,
+	"an operation follows its function": operationFollowsItsFunction,
 
 	"functions cannot swallow lock timeouts": functionsCannotSwallowLockTimeouts,
 	"a rehearsal hides its lock timeout":     rehearsalHidesItsLockTimeout,
