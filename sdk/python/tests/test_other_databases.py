@@ -42,6 +42,9 @@ WRITES: dict[str, Work] = {
     "core": lambda session: session.execute(insert(Entry).values(id=1).returning(Entry.id)).all(),
     "text": in_ledger("INSERT INTO entry VALUES (1)"),
     "hidden": in_ledger("WITH e AS (INSERT INTO entry VALUES (1) RETURNING id) SELECT * FROM e"),
+    "numbered": in_ledger("WITH e AS (INSERT INTO entry VALUES (nextval('numbers')) RETURNING id) SELECT * FROM e"),
+    "restart": in_ledger("ALTER SEQUENCE numbers RESTART"),
+    "message": in_ledger("SELECT pg_logical_emit_message(true, 'outbox', 'order 1')"),
 }
 
 
@@ -53,6 +56,7 @@ def count_entries(session: Session) -> int | None:
 def ledger_url() -> Iterator[str]:
     with temporary_database() as url:
         query(url, "CREATE TABLE entry (id int PRIMARY KEY)")
+        query(url, "CREATE SEQUENCE numbers")
         yield url
 
 
@@ -136,6 +140,17 @@ def test_another_bind_may_be_read(place: Place, read: str, stored: Stored) -> No
     def work(session: Session) -> None:
         with suppress(DBAPIError):  # as before a fallback from a replica to its primary
             in_ledger(read)(session)
+
+    place(work)
+    assert stored() == BOTH
+
+
+def test_another_bind_may_draw_from_a_sequence(place: Place, stored: Stored, ledger_url: str) -> None:
+    query(ledger_url, "ALTER SEQUENCE numbers RESTART")  # the next value takes a transaction id, as every 33rd does
+
+    def work(session: Session) -> None:
+        in_ledger("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE")(session)  # at which a read takes a further lock
+        in_ledger("SELECT nextval('numbers'), count(*) FROM entry")(session)
 
     place(work)
     assert stored() == BOTH
