@@ -13,7 +13,7 @@ maven() {
 # A build in a copy has no stale classes, and leaves the checkout's own build alone.
 copy_sources() { # DIRECTORY
   mkdir -p "$1"
-  tar -C "$sdk/../.." --exclude=target --exclude=.m2 --exclude=.flattened-pom.xml -cf - LICENSE sdk/sql/postgres.sql sdk/java | tar -C "$1" -xf -
+  tar -C "$sdk/../.." --exclude=target --exclude=.m2 --exclude=.flattened-pom.xml -cf - LICENSE sdk/sql sdk/java | tar -C "$1" -xf -
 }
 
 # Prints the class path of the programs in the module "integration".

@@ -11,7 +11,7 @@ if ! cmp -s requirements.txt .venv/requirements.txt; then
 fi
 PATH=$PWD/.venv/bin:$PATH
 
-sources=$(cat pyproject.toml src/assent_tx/*.py ../sql/postgres.sql | cksum)
+sources=$(cat pyproject.toml src/assent_tx/*.py ../sql/postgres.sql ../sql/writes/postgres.sql | cksum)
 if [ "$sources" != "$(cat .venv/sources 2>/dev/null)" ]; then
 	uv pip install --quiet --python .venv --no-deps --no-build-isolation --reinstall .
 	echo "$sources" >.venv/sources

@@ -337,6 +337,7 @@ var faults = []fault{
 	},
 	{name: "reports every call with a key as replayed", fails: `key in use|its own duplicate|is not a replay`, response: func(r *response) { r.Outcome = "replayed" }},
 	{name: "drops the tokens of a call", fails: `join: .* claim`, request: func(_ context.Context, _ *sql.DB, r *request) { r.Call = "" }},
+	{name: "ignores a key's mode", fails: `join: .* leaves the tokens free`, request: func(_ context.Context, _ *sql.DB, r *request) { r.Own.Locks[0].Mode = assent.ModeExclusive }},
 	{name: "drops labels", fails: `labels`, request: func(_ context.Context, _ *sql.DB, r *request) { r.Labels = nil }},
 	{name: "replaces the caller's id", fails: `the caller's (expired )?id`, request: func(_ context.Context, _ *sql.DB, r *request) { r.Submit.ID = "" }},
 	{name: "tries once", fails: `run: a wounded|named: a begin that is wounded`, request: func(_ context.Context, _ *sql.DB, r *request) { r.Tries = 1 }},

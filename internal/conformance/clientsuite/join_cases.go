@@ -42,16 +42,17 @@ var joinCases = []clientCase{
 		})
 	}},
 	{name: "join: a write claims the tokens of its call", doc: ownDoc, needs: joinsWithCalls, run: func(s *scene) {
-		id := s.begin()
-		r := joining(id, s.own("add"))
-		r.Call = "first, second"
-		s.ask(r, returned)
-		var keys []string
-		for _, x := range s.requests(locksRequest) {
-			keys = append(keys, member(x.body, "step_key"))
-		}
-		equal(s, "the keys of the claims", strings.Join(keys, " "), "call/first call/second")
-		equal(s, "whether the caller's transaction commits", s.commit(id), true)
+		s.joinClaims(s.own("add"), "call/first call/second")
+	}},
+	{name: "join: a write under a shared key claims the tokens", doc: ownDoc, needs: joinsWithCalls, run: func(s *scene) {
+		r := s.own("add")
+		r.Own.Locks[0].Mode = "shared"
+		s.joinClaims(r, "call/first call/second")
+	}},
+	{name: "join: a shared key without a write leaves the tokens free", doc: ownDoc, needs: joinsWithCalls, run: func(s *scene) {
+		r := run(step{SleepMs: 1})
+		r.Own = &ownBranch{Service: ownService, Locks: []lock{{Key: newMarker(), Mode: "shared"}}}
+		s.joinClaims(r, "")
 	}},
 	{name: "join: a failed claim aborts the transaction", doc: ownDoc, needs: joinsWithCalls, run: func(s *scene) {
 		s.inject(func(x *exchange) *reply {
@@ -82,6 +83,19 @@ func asOtherIdentity(x *exchange) *reply {
 		return x.reject(http.StatusForbidden, "NOT_OWNER")
 	}
 	return x.forward()
+}
+
+// joinClaims makes r a join whose call has two tokens, and checks the step keys of its claims.
+func (s *scene) joinClaims(r *request, want string) {
+	id := s.begin()
+	r.Call = "first, second"
+	s.ask(joining(id, r), returned)
+	var keys []string
+	for _, x := range s.requests(locksRequest) {
+		keys = append(keys, member(x.body, "step_key"))
+	}
+	equal(s, "the keys of the claims", strings.Join(keys, " "), want)
+	equal(s, "whether the caller's transaction commits", s.commit(id), true)
 }
 
 // failsToJoin checks that a join fails, and that a caller that ignores this cannot commit.

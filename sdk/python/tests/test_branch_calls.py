@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext, suppress
 
 import pytest
-from local_commits import BOTH, LONG, NOTHING, django_execute, django_insert
+from local_commits import BOTH, LONG, NOTHING, Note, django_execute, django_insert
 from sqlalchemy import create_engine, text
 from sqlalchemy.exc import DBAPIError
 from sqlalchemy.ext.asyncio import create_async_engine
@@ -175,6 +175,30 @@ def test_a_join_with_shared_keys_reports_its_other_writes(write, client, endpoin
     with Client(endpoints) as caller, pytest.raises(KeyError):
         caller.run(call, **LONG)
     assert free == [False, False, True]
+
+
+def test_a_write_under_shared_keys_is_seen_after_the_flush(client, endpoints, stored):
+    def call(tx):
+        client.join(
+            {**tx.headers(), "assent-call": "first"}, lambda db: db.add(Note(text="order")), locks=[shared("notes")]
+        )
+        assert not block(tx._attempt.claim_call("first", {"service": "shop-db", "key": "unused", "mode": "shared"}))
+
+    with Client(endpoints) as caller:
+        caller.run(call, **LONG)
+    assert stored() == (["order"], [])
+
+
+def test_a_join_with_shared_keys_that_ignores_an_error_is_told_so(client, endpoints):
+    def work(db):
+        with suppress(DBAPIError):
+            db.execute(text("SELECT 1/0"))
+
+    def call(tx):
+        client.join({**tx.headers(), "assent-call": "first"}, work, locks=[shared("notes")])
+
+    with Client(endpoints) as caller, pytest.raises(UsageError, match="ignored an error"):
+        caller.run(call, **LONG)
 
 
 @pytest.mark.parametrize("writes", [True, False])

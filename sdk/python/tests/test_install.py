@@ -44,6 +44,7 @@ def test_git_url(tmp_path):
     package = Path(run(commands / "python", "-c", "import assent_tx; print(assent_tx.__file__)", cwd=tmp_path)).parent
     assert package.is_relative_to(tmp_path)
     assert (package / "postgres.sql").read_bytes() == (ROOT / "sdk/sql/postgres.sql").read_bytes()
+    assert (package / "writes.sql").read_bytes() == (ROOT / "sdk/sql/writes/postgres.sql").read_bytes()
     assert (package / "LICENSE").read_bytes() == (ROOT / "LICENSE").read_bytes()
 
 

@@ -1,10 +1,12 @@
 import { randomUUID } from "node:crypto";
 import { type Api, pathOf } from "./api.js";
 import { Attempt, ROLLBACK_MS, type Taken } from "./attempt.js";
+import { type Connection, explain } from "./database.js";
 import { Deadline } from "./deadline.js";
 import { messageOf, Rejected, UsageError } from "./errors.js";
 import { parse, stringify } from "./json.js";
 import type { Scope } from "./nodes.js";
+import * as sql from "./schema.js";
 import type { Lock, Transaction } from "./transaction.js";
 import type { StepBody } from "./tx.js";
 
@@ -19,7 +21,7 @@ export class Joined extends Attempt {
   readonly #sentTokens: string[] = [];
   #entered = false;
   #hasClaimed = false;
-  /** Whether a step has done more than read. */
+  /** Whether a key allows writes, a step has done more than read, or rows have changed. */
   #hasWritten = false;
   #lastStep: Promise<unknown> | undefined;
   #conflict: unknown;
@@ -57,9 +59,20 @@ export class Joined extends Attempt {
     return super.claimCall(token, service, locks);
   }
 
+  /** Runs the join's work, and notes whether it has written. Shared keys do not prevent that, so the database is asked then. */
+  async watchWrites<T>(connection: Connection<unknown>, locks: readonly Lock[], work: () => Promise<T>): Promise<T> {
+    this.#hasWritten ||= locks.length === 0 || locks.some(allowsWrites);
+    if (this.#hasWritten || this.#callTokens.length === 0) return work();
+    const before = await connection.query(sql.WRITES);
+    const value = await work();
+    const after = await connection.query(sql.WRITES).catch(explain);
+    this.#hasWritten ||= after !== before;
+    return value;
+  }
+
   /** Tells the callers of a prepared join if it has written. That may wait, so the connection must be released. */
   async reportWrite(locks: readonly Lock[]): Promise<void> {
-    if (!this.#hasWritten && locks.length > 0 && !locks.some(allowsWrites)) return;
+    if (!this.#hasWritten) return;
     for (const token of this.#callTokens) await this.claimCall(token, this.#service, locks);
   }
 

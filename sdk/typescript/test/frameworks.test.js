@@ -105,7 +105,7 @@ void describe("a branch's savepoints", () => {
   });
 
   test("fail the transaction only if a rollback undoes a call in which a service has written", async (t) => {
-    const [stock, depot] = [await createDatabase("SELECT"), await createDatabase("SELECT")];
+    const [stock, depot] = [await createDatabase("CREATE TABLE item (id int)"), await createDatabase("SELECT")];
     cleanups.unshift(stock.drop, depot.drop);
     await coordinator.startAgent("stock", stock.dsn);
     await coordinator.startAgent("depot", depot.dsn);
@@ -128,6 +128,8 @@ void describe("a branch's savepoints", () => {
       write: joining(called, ["items"]),
       "write without keys": joining(called, []),
       read: joining(called, SHARED, (tx) => tx.lock([{ service: "stock", key: "prices", mode: "shared" }])),
+      "write under a shared key": joining(called, SHARED, (tx) => tx.db.query("INSERT INTO item VALUES (1)")),
+      "ignore an error": joining(called, SHARED, (tx) => tx.db.query("SELECT 1/0").catch(() => {})),
       "read and defer": joining(called, SHARED, STEPS.defer),
       "read and lock": joining(called, SHARED, (tx) => tx.lock([{ service: "stock", key: "prices" }])),
       "read and call": joining(called, SHARED, joining(further, ["items"])),
@@ -142,8 +144,17 @@ void describe("a branch's savepoints", () => {
     });
     await assert.rejects(perform(assent, ["fail after a write", "write"]), { name: "Aborted" });
     await perform(assent, ["fail after a read", "write"]);
+    await assert.rejects(perform(assent, ["SAVEPOINT a", "ignore an error"]), { message: /ignored an SQL error/ });
     const ROLLED_BACK = { name: "UsageError", message: /^STEP_ROLLED_BACK/ };
-    for (const call of ["write", "write without keys", "read and defer", "read and lock", "read and call", "two services"])
+    for (const call of [
+      "write",
+      "write without keys",
+      "write under a shared key",
+      "read and defer",
+      "read and lock",
+      "read and call",
+      "two services",
+    ])
       await assert.rejects(perform(assent, ["SAVEPOINT a", call, "ROLLBACK TO a"]), ROLLED_BACK, call);
     for (const steps of [
       ["SAVEPOINT a", "write", "SAVEPOINT b", "nothing", "ROLLBACK TO b"],

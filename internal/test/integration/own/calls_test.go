@@ -90,6 +90,11 @@ func (s *system) joinsInSavepoints(t *testing.T) {
 	writes, nothing := calling(t, s.joins(execute(), key)), calling(t, doesNothing)
 	pay := func(ctx context.Context, tx *assent.Tx, _ *sql.Tx) error { return tx.Defer(ctx, "purser", 30) }
 	charges := s.enlists(assent.StepOperation{Operation: assent.Operation{Service: "purser", Payload: 30}})
+	const reserve = `INSERT INTO reservations VALUES ('under a shared key')`
+	ignoresError := func(ctx context.Context, _ *assent.Tx, local *sql.Tx) error {
+		wantError(t, statements(`SELECT 1/0`)(ctx, local), "division by zero")
+		return nil
+	}
 	failsAfter := func(further callee) stepIn {
 		return func(ctx context.Context, tx *assent.Tx, local *sql.Tx) error {
 			join := s.joins(inOrder(calling(t, further), execute(`SELECT 1/0`)), key)
@@ -118,6 +123,12 @@ func (s *system) joinsInSavepoints(t *testing.T) {
 		{"a join without keys", undone, rolledBack(calling(t, s.joins(execute())))},
 		{"a join outside the savepoint", "", inOrder(writes, rolledBack(nothing))},
 		{"a join that reads", "", rolledBack(calling(t, s.joins(execute(`SELECT 1`), shared)))},
+		{"a join that writes under shared keys", undone, rolledBack(calling(t, s.joins(execute(reserve), shared)))},
+		{"a join that changes no row", "", rolledBack(calling(t, s.joins(execute(`DELETE FROM reservations WHERE false`), shared)))},
+		{"a join with shared keys that ignores an error", "aborted", func(_ context.Context, tx *assent.Tx, _ *sql.Tx) error {
+			wantError(t, s.joins(ignoresError, shared)(t.Context(), tx.Headers()), "ignored an SQL error")
+			return nil
+		}},
 		{"a join with shared keys and a step", undone, rolledBack(calling(t, s.joins(pay, shared)))},
 		{"a join that locks later", undone, rolledBack(calling(t, s.joins(func(ctx context.Context, tx *assent.Tx, _ *sql.Tx) error {
 			return tx.Lock(ctx, key.Of(s.stock.Service))

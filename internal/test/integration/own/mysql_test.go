@@ -57,8 +57,8 @@ func testMySQLOwnBranches(t *testing.T, joins bool) {
 		"session": s.session, "failures": s.failedWork, "misconfiguration": s.misconfiguration, "late client": s.lateClient,
 		"rollback of an open branch": s.rollbackWhileOpen, "hung client": s.hungClient, "lost response to XA PREPARE": s.lostXAPrepare,
 		"canceled statement": s.canceledStatement, "abort with a full pool": s.abortWithFullPool, "round trips": s.roundTrips,
-		"late locks": s.lateLocks,
-		"pools":      s.mysqlPools, "missing procedure": s.missingProcedure, "swallowed rejections": s.swallowedRejections,
+		"late locks": s.lateLocks, "writes of joins": s.writesOfJoins,
+		"pools": s.mysqlPools, "missing procedure": s.missingProcedure, "swallowed rejections": s.swallowedRejections,
 	} {
 		t.Run(name, test)
 	}

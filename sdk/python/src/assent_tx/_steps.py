@@ -33,7 +33,7 @@ _GUIDE = "(see docs/guides/own-branches.md#savepoints)"
 ROLLED_BACK = (
     "STEP_ROLLED_BACK: a rollback to a savepoint has undone the work around a step or a called service's write, "
     "which cannot be taken back, so the transaction cannot commit: take the step or make the call after that work has "
-    f"succeeded {_GUIDE}"
+    f"succeeded, or give shared keys to a join that only reads {_GUIDE}"
 )
 _NOT_COUNTED = (
     "STEP_NOT_COUNTED: a step writes to its own branch, and that write failed, so the transaction cannot commit: "

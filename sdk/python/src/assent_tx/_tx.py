@@ -60,7 +60,7 @@ class Attempt:
         self.joiner = joiner  # the service of the own branch, if the transaction is a caller's
         self.sent_step = False
         self.call_tokens: list[str] = []  # of the request that a join serves
-        self.has_written = False  # a step has done more than read
+        self.has_written = False  # a key allows writes, a step has done more than read, or rows have changed
         self.db: Any = None
         self.snapshot: Snapshot | None = None  # of an own branch above READ COMMITTED
         self.counter: StepCounter | None = None  # of an own branch

@@ -78,7 +78,7 @@ final class StepCounter {
   static AssentException rolledBack() {
     return new AssentException("STEP_ROLLED_BACK: a rollback to a savepoint has undone the work around a step or a called service's "
         + "write, which cannot be taken back, so the transaction cannot commit: take the step or make the call after that work has "
-        + "succeeded" + GUIDE, null);
+        + "succeeded, or give shared keys to a join that only reads" + GUIDE, null);
   }
 
   /** Returns the message for a write whose count has failed. */

@@ -1,5 +1,9 @@
 package io.github.assenttx.spring;
 
+import io.github.assenttx.Assent;
+import java.io.IOException;
+import java.io.UncheckedIOException;
+import java.nio.charset.StandardCharsets;
 import java.sql.Connection;
 import java.sql.ResultSet;
 import java.sql.SQLException;
@@ -8,6 +12,7 @@ import java.sql.Statement;
 import java.util.function.Supplier;
 import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
+import org.springframework.core.io.ClassPathResource;
 import org.springframework.jdbc.datasource.ConnectionHolder;
 import org.springframework.jdbc.datasource.JdbcTransactionObjectSupport;
 import org.springframework.transaction.TransactionExecution;
@@ -22,9 +27,7 @@ final class WriteDetector {
         WHERE l.pid = pg_backend_pid() AND l.mode IN ('RowExclusiveLock', 'AccessExclusiveLock')
           AND c.relkind = 'r' AND c.relpersistence <> 't') END""";
 
-  private static final String MYSQL_COUNTERS = """
-      SHOW SESSION STATUS WHERE Variable_name IN ('Handler_write', 'Handler_update', 'Handler_delete', 'Com_insert', 'Com_insert_select',
-        'Com_update', 'Com_update_multi', 'Com_delete', 'Com_delete_multi', 'Com_replace', 'Com_replace_select', 'Com_load')""";
+  private static final String MYSQL_COUNTERS = resource("writes/mysql.sql");
 
   /** A write raises both. A query's internal temporary table raises only the rows, and an UPDATE without a match only the statements. */
   private record Counters(long statements, long rows) {}
@@ -35,6 +38,15 @@ final class WriteDetector {
   private WriteDetector(Supplier<Connection> source, @Nullable Counters atBegin) {
     this.source = source;
     this.atBegin = atBegin;
+  }
+
+  /** Returns a file of sdk/sql, which is in the client's jar. */
+  private static String resource(String name) {
+    try {
+      return new ClassPathResource(name, Assent.class).getContentAsString(StandardCharsets.UTF_8);
+    } catch (IOException e) {
+      throw new UncheckedIOException(e);
+    }
   }
 
   /** Watches a transaction that has just begun. Returns null if that transaction does not use JDBC. */

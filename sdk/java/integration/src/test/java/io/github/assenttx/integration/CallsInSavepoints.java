@@ -1,6 +1,7 @@
 package io.github.assenttx.integration;
 
 import static io.github.assenttx.integration.Await.failure;
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import io.github.assenttx.AbortedException;
@@ -80,6 +81,20 @@ final class CallsInSavepoints {
       calls.join();
       rollBack(tx, Tx::headers);
     });
+  }
+
+  /** Checks joins under shared keys. The called service needs the empty table item, with one integer column. */
+  void checkChangedRows() throws SQLException {
+    Consumer<Tx> insert = running("INSERT INTO item VALUES (1)");
+    Consumer<Tx> sweep = running("DELETE FROM item");
+    fails(call(insert, SHARED));
+    fails(call(insert.andThen(Tx::headers), SHARED));
+    caller.run(tx -> rollBack(tx, call(sweep, SHARED)));
+    caller.run(tx -> rollBack(tx, call(sweep.andThen(Tx::headers).andThen(Tx::headers), SHARED))); // on MySQL, a count changes a row
+  }
+
+  private static Consumer<Tx> running(String statement) {
+    return tx -> assertDoesNotThrow(() -> Postgres.update(tx.db(), statement));
   }
 
   /** Checks a write behind a join that only reads. */

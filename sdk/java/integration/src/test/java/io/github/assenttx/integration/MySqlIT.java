@@ -241,6 +241,8 @@ class MySqlIT {
       Assent called = coordinator.client().own("ledger", Database.of(ledger).withIsolation(Database.Isolation.READ_COMMITTED)).build();
       CallsInSavepoints calls = new CallsInSavepoints(caller, called);
       calls.check();
+      SERVER.query("CREATE TABLE " + NAME + "_ledger.item (id int PRIMARY KEY)");
+      calls.checkChangedRows();
 
       JdbcTemplate streaming = new JdbcTemplate(jdbc.getDataSource());
       streaming.setFetchSize(Integer.MIN_VALUE);

@@ -186,6 +186,8 @@ public class OwnEntryTest {
       Assent called = servers.coordinator.client().own("ledger", Database.of(ledgerPool)).build();
       CallsInSavepoints calls = new CallsInSavepoints(assent, called);
       calls.check();
+      ledger.query("CREATE TABLE item (id int PRIMARY KEY)");
+      calls.checkChangedRows();
       var further = new CallsInSavepoints(called, servers.coordinator.client().own("depot", Database.of(depotPool)).build());
       calls.checkChain(further);
       calls.checkRetry(further);
