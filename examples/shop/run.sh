@@ -25,7 +25,8 @@ for db in shop payments stock; do
 done
 
 # The receiver of the message: any HTTP endpoint.
-assent service put mail --action "receipt=http://127.0.0.1:$MAIL_PORT/receipts" >/dev/null
+# The mail service reports a failure only by its status, so its bodies need no description.
+assent service put mail --action "receipt=http://127.0.0.1:$MAIL_PORT/receipts" --any-body receipt >/dev/null
 
 # The application.
 SHOP_DSN="host=$PGHOST user=postgres dbname=shop" shop -listen "127.0.0.1:$SHOP_PORT" -mail-listen "127.0.0.1:$MAIL_PORT" &

@@ -110,6 +110,9 @@ func (s *Server) putService(ctx context.Context, p params, b *rest.PutServiceBod
 	}
 	v, err := s.coordinator.PutService(ctx, spec)
 	v.Warnings = spec.LikelyMistakes() // v may have the URLs of another instance
+	if err == nil {
+		s.warnOfUndescribedActions(&spec)
+	}
 	return v, err
 }
 
