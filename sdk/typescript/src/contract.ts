@@ -2,6 +2,7 @@
 // fields are found, and protocol.ts for what the coordinator is told.
 import { Refusal } from "./errors.js";
 import { isObject } from "./json.js";
+import { findRounded } from "./rounding.js";
 import { Shape } from "./shape.js";
 
 const MAX_NAMED_FIELDS = 5;
@@ -115,6 +116,26 @@ export class Contract {
     return this.#ignorance(this.#shape?.examine(payload, "value" in result ? result.value : undefined).unknown, ignored);
   }
 
+  /** Returns the paths of the numbers that parsing has rounded in a payload with this source text. */
+  roundedIn(text: string): string[] {
+    const found = findRounded(text);
+    return found.length === 0 ? [] : [...new Set(found.map((keys) => this.#pathOf(keys) || "*"))];
+  }
+
+  /**
+   * Makes a payload's `input` refuse if a number in its source text was rounded. That is no misfit, because a decline would
+   * only lead to an older SDK, which rounds.
+   */
+  exactly(decoded: Decoded, text: string): Decoded {
+    const paths = this.roundedIn(text);
+    if (paths.length === 0) return decoded;
+    const remedy = "send a string, and accept it in the schema";
+    const refusal = new Refusal(`invalid payload: ${this.#name} would round the number in ${quote(paths)}: ${remedy}`, {
+      code: "INEXACT_NUMBER",
+    });
+    return { ...decoded, ...failing(refusal) };
+  }
+
   /** An error waits for `input`, because a duplicate call needs no payload. */
   #validate(payload: unknown): Outcome | Promise<Outcome> {
     try {
@@ -140,6 +161,11 @@ export class Contract {
     return new Misfit(`invalid payload: ${this.#name} does not know ${quote(unknown)}: ${remedy}`, { unknown });
   }
 
+  /** Without a shape, a deeper key may be that of a map, and so be data. */
+  #pathOf(keys: readonly PropertyKey[]): string {
+    return this.#shape?.pathOf(keys) ?? String(keys[0] ?? "");
+  }
+
   #rejection(issues: Issues): Misfit {
     const problems = issues.slice(0, MAX_NAMED_FIELDS).map(({ path = [], message }) => ({
       keys: Array.from(path, (segment) => (typeof segment === "object" ? segment.key : segment)),
@@ -148,8 +174,7 @@ export class Contract {
     const details = problems.map(({ keys, message }) =>
       keys.length > 0 ? `${keys.map(String).join(".")}: ${message}` : message,
     );
-    // Without a shape, a deeper key may be that of a map.
-    const paths = new Set(problems.map(({ keys }) => this.#shape?.pathOf(keys) ?? String(keys[0] ?? "")).filter(Boolean));
+    const paths = new Set(problems.map(({ keys }) => this.#pathOf(keys)).filter(Boolean));
     const summary = `invalid payload: ${this.#name} cannot decode ${quote([...paths]) || "it"}: deploy a version whose schema accepts it`;
     return new Misfit(summary, { message: `invalid payload: ${details.join("; ")}` });
   }

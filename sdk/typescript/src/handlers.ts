@@ -117,13 +117,13 @@ export class Handlers<Db> {
     else this[kind].set(name, { ...definition, ...contracts });
   }
 
-  /** Decodes a payload for the operation that its `op` names. A service with one operation needs no `op`. */
-  async decodeOperation(payload: unknown): Promise<Decoded & { handler?: Handler<Db, unknown> }> {
+  /** Decodes a payload for the operation that its `op` names. A service with one operation needs no `op`. `text` is its source. */
+  async decodeOperation(payload: unknown, text: string): Promise<Decoded & { handler?: Handler<Db, unknown> }> {
     const names = [...this.operations.keys()];
     const op = (isObject(payload) ? payload.op : undefined) ?? (names.length === 1 ? names[0] : undefined);
     const found = typeof op === "string" && this.operations.get(op);
     if (!found) return undecodable(new Misfit(`the payload's "op" must be one of: ${names.join(", ")}`));
-    return { ...(await found.contract.judgeOperation(payload)), handler: found.handler };
+    return { ...found.contract.exactly(await found.contract.judgeOperation(payload), text), handler: found.handler };
   }
 
   /** Returns the names of the handlers whose schemas do not reveal which fields they drop. */

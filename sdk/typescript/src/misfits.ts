@@ -43,12 +43,20 @@ export function cannotUndo(error: unknown, { misfit }: Decoded): Answer | undefi
   return misfit && error === misfit ? { status: 500, body: JSON.stringify({ error: misfit.summary }) } : undefined;
 }
 
-/** Adds to a successful do's answer what became of the payload's fields. An open schema keeps its other fields, so it lists none. */
-export function withFieldHeaders(answer: Answer, { misfit, isChecked }: Decoded, { onMisfit }: Policy): Answer {
+/**
+ * Adds to a successful do's answer what became of the payload's fields. An open schema keeps its other fields, so it lists none.
+ * The paths of `rounded` numbers count as dropped fields.
+ */
+export function withFieldHeaders(
+  answer: Answer,
+  { misfit, isChecked }: Decoded,
+  { onMisfit }: Policy,
+  rounded: readonly string[],
+): Answer {
   if (answer.status !== 200) return answer;
   const headers: Record<string, string> = {};
   if (isChecked && onMisfit !== "drop") headers["assent-fields"] = "checked";
-  if (misfit?.unknown.length && onMisfit !== "refuse")
-    headers["assent-dropped-fields"] = tokensOf(misfit.unknown).slice(0, MAX_DROPPED_FIELDS).join();
+  const dropped = misfit && onMisfit !== "refuse" ? [...misfit.unknown, ...rounded] : rounded;
+  if (dropped.length > 0) headers["assent-dropped-fields"] = tokensOf(dropped).slice(0, MAX_DROPPED_FIELDS).join();
   return { status: answer.status, body: answer.body, headers };
 }

@@ -71,10 +71,11 @@ async function serveBranch<Db>(service: Service<Db>, call: IncomingCall, phase: 
   }
   const policy = policyOf(call);
   const steps: Awaited<ReturnType<Handlers<Db>["decodeOperation"]>>[] = [];
-  for (const { payload } of operations) steps.push(await service.handlers.decodeOperation(payload));
+  const sources = split(members(text).get("operations")!).map((op) => members(op).get("payload")!);
+  for (const [i, { payload }] of operations.entries()) steps.push(await service.handlers.decodeOperation(payload, sources[i]!));
   const declined = decline(policy, steps);
   if (declined) return declined;
-  const digest = digestOf(split(members(text).get("operations")!).map((op) => members(op).get("payload")!));
+  const digest = digestOf(sources);
   const context: Call = {
     transaction: String(fields.transaction),
     branch: Number(fields.branch),
@@ -120,7 +121,7 @@ async function serveAction<Db>(
   }
   const [transaction = "", branch, keyPhase] = key.split("/");
   if (keyPhase !== phase) throw new HttpError(400, `Idempotency-Key is not transaction/branch/${phase}`);
-  const { value } = decode(call.body);
+  const { text, value } = decode(call.body);
   const payload = phase !== "undo" ? value : isObject(value) ? value.payload : undefined;
   if (payload === undefined) throw new HttpError(400, "the body has no payload");
   const { identity } = await service.setup();
@@ -134,7 +135,11 @@ async function serveAction<Db>(
     throw new HttpError(400, `Idempotency-Key is not transaction/branch/${phase}`);
 
   const policy = policyOf(call);
-  const decoded = await decodeAction(action, phase, payload, policy);
+  let decoded = await decodeAction(action, phase, payload, policy);
+  // Only a do before the decision may refuse a rounded number. A message must be delivered, and an undo must run.
+  let rounded: string[] = [];
+  if (phase === "do" && action.undo && !headers["assent-when"]) decoded = action.contract.exactly(decoded, text);
+  else if (phase === "do") rounded = action.contract.roundedIn(text);
   const declined = decline(policy, [decoded]);
   if (declined) return declined;
   if (phase === "validate") return validateAction(action, decoded);
@@ -150,7 +155,7 @@ async function serveAction<Db>(
       );
     });
     service.externalCalls.add(answer, call.delivered, action.timeoutMs!);
-    return phase === "do" ? withFieldHeaders(await answer, decoded, policy) : answer;
+    return phase === "do" ? withFieldHeaders(await answer, decoded, policy, rounded) : answer;
   }
 
   const request = {
@@ -168,7 +173,7 @@ async function serveAction<Db>(
     const answer = await service.branches.work(request, id, async (db) => [
       await inside(transaction, () => action.handler(db, input(), context)),
     ]);
-    return withFieldHeaders(answer, decoded, policy);
+    return withFieldHeaders(answer, decoded, policy, rounded);
   }
   let failure: unknown;
   const answer = await service.branches.work(request, id, async (db, stored) => {

@@ -264,3 +264,60 @@ for (const [name, call] of Object.entries(CALLS)) {
     await assert.rejects(call(await withSlowCharge(t), { timeoutMs: 10_000 }), /the last reported state is preparing/);
   });
 }
+
+const LONG = "1.234567890123456789";
+/** Sends JSON text, because `JSON.stringify` cannot write a long decimal. */
+const postText = (url, body, headers) => fetch(url, { method: "POST", headers: headersOf(headers), body });
+
+test("a number that would be rounded is refused only before the decision", async () => {
+  const seen = [];
+  let url;
+  const schema = z.object({ amount: z.number(), rates: z.record(z.string(), z.number()).optional() });
+  const note = (...args) => void seen.push(args.find((arg) => arg?.amount).amount);
+  await using bank = await startParticipant(
+    Pool,
+    serverUrl("ASSENT_TEST_DSN"),
+    (pool, options) => {
+      url = options.url;
+      return participant("bank", fromPg(pool), options)
+        .operation("credit", schema, note)
+        .action("book", schema, note, { undo: note })
+        .externalAction("pay", schema, note, { undo: note })
+        .externalAction("mail", schema, note);
+    },
+    { coordinator: shop.coordinator },
+  );
+  const submit = async (...operations) => {
+    const list = operations.map(
+      ([action, payload]) => `{"service":"bank",${action ? `"action":"${action}",` : ""}"payload":${payload}}`,
+    );
+    const body = `{"wait":"completed","operations":[${list.join()}]}`;
+    const headers = { "content-type": "application/json" };
+    return (await fetch(`${bank.coordinator.url}/v1/transactions`, { method: "POST", headers, body })).json();
+  };
+
+  for (const action of [undefined, "book", "pay"]) {
+    const { state, abort } = await submit([action, `{"amount":${LONG}}`]);
+    assert.deepEqual([state, abort?.code], ["aborted", "INEXACT_NUMBER"], action);
+    assert.match(JSON.stringify(abort), /'amount'.*string/);
+    // Only the value counts, not its spelling.
+    assert.equal((await submit([action, `{"amount":1.500000000000000000}`])).state, "committed");
+  }
+  const { abort } = await submit([undefined, `{"amount":1.5}`], [undefined, `{"amount":2,"rates":{"alice":${LONG}}}`]);
+  assert.equal(abort.position, 1);
+  assert.match(JSON.stringify(abort), /'rates\.\*'/, "the keys of a map are data");
+  assert.deepEqual(seen.splice(0), [1.5, 1.5, 1.5, 1.5]);
+
+  assert.equal((await submit(["mail", `{"amount":${LONG}}`])).state, "committed");
+  await until(() => seen.length === 1);
+  // An action with an undo can also run as a message.
+  for (const action of ["mail", "pay"]) {
+    const headers = { "assent-when": "after_commit", "assent-on-misfit": "decline" };
+    const response = await postText(`${url}/actions/${action}/do`, `{"amount":${LONG}}`, headers);
+    assert.deepEqual([response.status, response.headers.get("assent-dropped-fields")], [200, "amount"], action);
+  }
+  // An older version may have run the do.
+  const undo = { "idempotency-key": `${newId()}/1/undo`, "assent-on-misfit": "refuse" };
+  assert.equal((await postText(`${url}/actions/pay/undo`, `{"payload":{"amount":${LONG}},"result":null}`, undo)).status, 200);
+  assert.deepEqual(seen, Array(4).fill(Number(LONG)));
+});

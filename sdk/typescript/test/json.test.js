@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { copyOperation, withEncodedPayload } from "../dist/copies.js";
 import { members, parse, split, stringify } from "../dist/json.js";
+import { findRounded } from "../dist/rounding.js";
 
 test("only integers that a number would round become bigints", () => {
   const text =
@@ -13,6 +14,43 @@ test("only integers that a number would round become bigints", () => {
   });
   assert.equal(parse("9007199254740993"), 9007199254740993n);
   assert.throws(() => parse("[9007199254740993,]"), SyntaxError);
+});
+
+test("a number counts as rounded only if its value changes", () => {
+  const kept = [
+    "0",
+    "-0.0",
+    "0.1",
+    "19.99",
+    "0.30000000000000004",
+    "1.100000000000000000",
+    "0.000000000000000000",
+    "0e999",
+    "1e23",
+  ];
+  kept.push(
+    "1E+100",
+    "1.2345678901234568e-05",
+    "0.000000000000000001",
+    "100000000000000000000000.0",
+    "5e-324",
+    "9007199254740993",
+  );
+  const changed = [
+    "1.234567890123456789",
+    "-0.10000000000000001",
+    "9007199254740993.0",
+    "9007199254740993e0",
+    "900719925474099.3e1",
+  ];
+  changed.push("99999999.99999999999", "1e400", "-1E-400", "1.2345e-323", "4.3333333333333333");
+  for (const number of [...kept, ...changed]) {
+    const paths = (...keys) => (changed.includes(number) ? [keys] : []);
+    assert.deepEqual(findRounded(number), paths(), number);
+    assert.deepEqual(findRounded(`{"a":[1,${number}]}`), paths("a", 1), number);
+    assert.deepEqual(findRounded(`{"a":\n${number} ,"b":null}`), paths("a"), number);
+    assert.deepEqual(findRounded(`{"${number}":"${number}","b":":${number},"}`), [], number);
+  }
 });
 
 test("a member named __proto__ stays a member", () => {
