@@ -895,6 +895,15 @@ groups:
           summary: "The instances of {{ $labels.service }} write to different database servers"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentservicesplit
 
+      - alert: AssentStreamUnusable
+        expr: max by (job, cluster, service) (assent:finding{kind="stream_unusable"})
+        for: 1m
+        keep_firing_for: 2m
+        labels: {severity: warning, finding: stream_unusable}
+        annotations:
+          summary: "{{ $labels.service }} refuses all messages for a stream"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentstreamunusable
+
       - alert: AssentSweepFailing
         expr: max by (job, cluster, service) (assent:finding{kind="sweep_failing"})
         for: 15m

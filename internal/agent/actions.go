@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/assent-tx/assent/internal/protocol/cleanup"
+	"github.com/assent-tx/assent/internal/protocol/problem"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -93,7 +94,9 @@ func (m *meteredActions) InDoubt(ctx context.Context, transaction string, branch
 	return m.Resource.InDoubt(ctx, transaction, branch, limit)
 }
 
-// Embedding hides the optional methods of a Resource, so the next two methods forward them.
+// Embedding hides the optional methods of a Resource, so the next three methods forward them.
+
+func (m *meteredActions) Problems() problem.Listed { return problem.Of(m.actions) }
 
 func (m *meteredActions) Execute(ctx context.Context, c *participant.Call) (participant.Execution, error) {
 	if r, ok := m.Resource.(interface {

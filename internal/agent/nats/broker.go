@@ -16,6 +16,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/publish"
+	"github.com/assent-tx/assent/internal/protocol/problem"
 )
 
 const (
@@ -42,7 +43,7 @@ type broker struct {
 }
 
 // open connects, and checks that the agent can validate messages.
-func open(ctx context.Context, t *target, log *slog.Logger) (*broker, error) {
+func open(ctx context.Context, t *target, requestSweep func(context.Context), log *slog.Logger) (*broker, error) {
 	c, err := connect(t, log)
 	if err != nil {
 		return nil, startError(t, err)
@@ -64,6 +65,7 @@ func open(ctx context.Context, t *target, log *slog.Logger) (*broker, error) {
 		c.close()
 		return nil, startError(t, err)
 	}
+	b.streams.unusable = watchUnusableStreams(b.streams.lookUp, requestSweep, log)
 	return b, nil
 }
 
@@ -189,7 +191,15 @@ func (b *broker) refusalOfStream(ctx context.Context, m *nats.Msg) error {
 }
 
 // Close implements publish.Broker.
-func (b *broker) Close() { b.client.close() }
+func (b *broker) Close() {
+	b.streams.unusable.close()
+	b.client.close()
+}
+
+// Problems implements problem.Lister.
+func (b *broker) Problems() problem.Listed {
+	return problem.Listed{UnusableStreams: b.streams.unusable.causes()}
+}
 
 // Ping implements publish.Broker.
 func (b *broker) Ping(context.Context) error { return b.client.outage() }

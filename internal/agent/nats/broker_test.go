@@ -21,6 +21,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/publish"
+	"github.com/assent-tx/assent/internal/protocol/problem"
 	"github.com/assent-tx/assent/internal/test/support/natstest"
 	"github.com/assent-tx/assent/internal/test/support/publishtest"
 	"github.com/assent-tx/assent/internal/test/support/testkit"
@@ -295,6 +296,29 @@ func TestSizeLimitIsExact(t *testing.T) {
 	if e, ok := errors.AsType[*jetstream.APIError](err); !ok || e.ErrorCode != jetstream.JSErrCodeStreamMessageExceedsMaximum {
 		t.Errorf("one more byte: got %v, want it to be too large", err)
 	}
+}
+
+func TestAnUnusableStreamIsListedUntilItIsRepaired(t *testing.T) {
+	t.Parallel()
+	s := newStream(t, shared, jetstream.StreamConfig{Storage: jetstream.MemoryStorage})
+	small := newStream(t, shared, jetstream.StreamConfig{MaxMsgSize: 10})
+	a := s.agent(t)
+	listed := func() map[string]string { return problem.Of(a.ActionResource).UnusableStreams }
+
+	// A sender's mistake says nothing against a stream.
+	testkit.NoError(t, refused(a.Check(t.Context(), small.Operation(1)), "too_large"))
+	testkit.NoError(t, refused(a.Check(t.Context(), publishtest.NewOperation(`{`+s.Missing+`,"value":1}`)), "no stream covers"))
+	if got := listed(); len(got) != 0 {
+		t.Errorf("before the stream has refused a message: %v", got)
+	}
+	testkit.NoError(t, refused(a.Check(t.Context(), s.Operation(1)), "memory"))
+	if got := listed(); len(got) != 1 || !strings.Contains(got[s.config.Name], "file storage") {
+		t.Errorf("after the refusal: %v", got)
+	}
+	testkit.NoError(t, s.js.DeleteStream(t.Context(), s.config.Name))
+	s.config.Storage = jetstream.FileStorage
+	s.apply(t)
+	testkit.Await(t, "the stream is no longer listed", func() bool { return len(listed()) == 0 })
 }
 
 func TestStreamChangesAfterValidationCauseRefusals(t *testing.T) {

@@ -68,7 +68,7 @@ func (s *Settings) Open(ctx context.Context, env *agent.Environment) (agent.Back
 		return nil, err
 	}
 	t.options = append(t.options, nats.Name("assent agent "+env.Service))
-	b, err := open(ctx, t, log)
+	b, err := open(ctx, t, env.RequestSweep, log)
 	if err != nil {
 		return nil, err
 	}

@@ -26,8 +26,9 @@ const (
 
 // streams finds the stream that stores a subject. It caches by stream, so that new subjects cost no request.
 type streams struct {
-	client *client
-	log    *slog.Logger
+	client   *client
+	log      *slog.Logger
+	unusable *unusableStreams
 
 	mu    sync.Mutex
 	known map[string]*cachedStream // by name
@@ -60,16 +61,31 @@ func (s *streams) check(ctx context.Context, subject string, size int) error {
 		return fmt.Errorf("look up the stream of %q: %w", subject, err)
 	}
 	s.remember(subject, config)
+	if refusal := checkSettings(config); refusal != nil {
+		s.unusable.add(config.Name, subject, refusal)
+	}
 	return accepts(config, size)
 }
 
 func accepts(config *jetstream.StreamConfig, size int) error {
+	if err := checkSettings(config); err != nil {
+		return err
+	}
 	limit := int64(math.MaxInt64)
 	for _, l := range []int64{int64(config.MaxMsgSize), config.MaxBytes} {
 		if l > 0 {
 			limit = min(limit, l)
 		}
 	}
+	if int64(size) > limit {
+		return publish.Refuse(publish.TooLarge, "the message has %d bytes with its headers; stream %q accepts at most %d",
+			size, config.Name, limit)
+	}
+	return nil
+}
+
+// checkSettings returns a refusal if the stream is unusable for any message.
+func checkSettings(config *jetstream.StreamConfig) error {
 	switch {
 	case config.Sealed:
 		return publish.Refuse(publish.NoDestination, "stream %q is sealed", config.Name)
@@ -83,9 +99,6 @@ func accepts(config *jetstream.StreamConfig, size int) error {
 	case config.PersistMode == jetstream.AsyncPersistMode:
 		return publish.Refuse(publish.NoDestination, "stream %q acknowledges a message before it writes it, so a crash would lose it: "+
 			"let its consumers finish, and then recreate it with the default persist_mode", config.Name)
-	case int64(size) > limit:
-		return publish.Refuse(publish.TooLarge, "the message has %d bytes with its headers; stream %q accepts at most %d",
-			size, config.Name, limit)
 	}
 	return nil
 }

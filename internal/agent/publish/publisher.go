@@ -14,6 +14,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/protocol/problem"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/participant"
 )
@@ -122,6 +123,9 @@ func (p *Publisher[D]) Registration(baseURL string) participant.Registration {
 
 // Ping lets an agent that gets no messages report an outage.
 func (p *Publisher[D]) Ping(ctx context.Context) error { return p.broker.Ping(ctx) }
+
+// Problems implements problem.Lister, which a Broker may implement too.
+func (p *Publisher[D]) Problems() problem.Listed { return problem.Of(p.broker) }
 
 // CheckRestart implements agent.RestartChecker.
 func (p *Publisher[D]) CheckRestart(ctx context.Context) error { return p.broker.CheckRestart(ctx) }

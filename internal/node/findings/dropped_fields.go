@@ -31,6 +31,7 @@ func (s *Snapshot) fieldsDropped() (all []Finding) {
 			Remedies: []Remedy{
 				{Case: "The handler needs the fields", Advice: "Deploy a version that knows them, and repair what the earlier messages have written."},
 				{Case: "The handler ignores them on purpose", Advice: "Give it an open type."},
+				{Case: "TypeScript has rounded their numbers", Advice: "Send strings."},
 			},
 		})
 	}

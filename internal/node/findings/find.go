@@ -18,7 +18,7 @@ func (s *Snapshot) find() []Finding {
 	w := newWaits(s.Waits)
 	all := s.serviceFindings(w) // must precede queueFindings, which skips the queues that these findings explain
 	all = slices.Concat(all, s.queueFindings(w), s.instanceFindings(), s.agentsDown(), s.checksFailing(), s.checksStarved(),
-		s.sweepFindings(), s.operationsDisabled(), s.operationsExposed(), s.rowsDisturbed(),
+		s.sweepFindings(), s.operationsDisabled(), s.operationsExposed(), s.rowsDisturbed(), s.streamsUnusable(),
 		s.holdsOverdue(), s.holdsRowless(), s.hazardFindings(), s.restored(), s.endedByOldCluster(), s.clusterFindings(), s.nodeFindings())
 	all = append(all, s.cleanupsHeld()...)
 	all = append(all, s.databaseProblems()...)

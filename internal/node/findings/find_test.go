@@ -372,6 +372,9 @@ var cases = []struct {
 	{"a held row is missing", "notice hold_row_missing a", "holds of item.stock", func(w *world) {
 		w.vitals[0].Problems = []problem.Problem{{Kind: problem.RowlessHolds, Service: "a", Count: 1, Names: []string{"item.stock"}, Error: "item.stock has 1"}}
 	}},
+	{"a stream refuses all messages", "warning stream_unusable a", "a message for orders abort", func(w *world) {
+		w.vitals[0].Problems = []problem.Problem{{Kind: problem.UnusableStreams, Service: "a", Count: 1, Names: []string{"orders"}, Error: "it is sealed"}}
+	}},
 	{"joint branches are stuck for two causes", "critical joint_branch_stuck a", "holds 3 branches of joint commits", func(w *world) {
 		w.vitals[0].Problems = []problem.Problem{
 			{Kind: problem.JointMarkOpen, Service: "a", Count: 2, Names: []string{"one (decided by b)"}},

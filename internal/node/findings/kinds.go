@@ -45,6 +45,7 @@ const (
 	RowDisturbed       Kind = "row_disturbed"
 	HoldOverdue        Kind = "hold_overdue"
 	HoldRowMissing     Kind = "hold_row_missing"
+	StreamUnusable     Kind = "stream_unusable"
 	ClusterHeld        Kind = "cluster_held"
 	Restored           Kind = "restored"
 	NoLeader           Kind = "no_leader"
@@ -311,6 +312,10 @@ var kinds = map[Kind]kindRow{
 		alert: "AssentHoldRowMissing", scope: aService, badge: "Held row missing", delays: delays{Notice: time.Minute},
 		summary:   "%s has expired holds whose rows are missing",
 		procedure: "[A held row is missing](#a-held-row-is-missing)",
+	},
+	StreamUnusable: {
+		alert: "AssentStreamUnusable", scope: aService, badge: "Stream unusable", delays: delays{Warning: time.Minute},
+		summary: "%s refuses all messages for a stream",
 	},
 	ClusterHeld: {
 		alert: "AssentClusterHeld", scope: theCluster, delays: delays{Critical: 0},

@@ -33,7 +33,9 @@ func (s *Sweeper) recordProblems(service Service, page *rm.Listing) {
 }
 
 // isUrgent reports whether a problem makes transactions abort, so that its service is swept more often.
-func isUrgent(p problem.Problem) bool { return p.Kind == problem.DisabledOperations }
+func isUrgent(p problem.Problem) bool {
+	return p.Kind == problem.DisabledOperations || p.Kind == problem.UnusableStreams
+}
 
 // cleanupError converts a service's clean-up failure for the sweep's report. It returns the zero value if the clean-up
 // works.

@@ -17,6 +17,7 @@ const (
 	Incidents          Kind = "incidents"           // another writer has changed the undecided rows of these transactions
 	OverdueHolds       Kind = "overdue_holds"       // these columns have holds that have not been returned in time
 	RowlessHolds       Kind = "rowless_holds"       // these columns have expired holds whose rows are missing
+	UnusableStreams    Kind = "unusable_streams"    // these streams have refused a message, and their settings refuse any other
 )
 
 // The kinds of joint branches that stay prepared. They are in the listing too, which names each branch by its id.
@@ -43,6 +44,7 @@ type Listed struct {
 	Incidents          map[string]string `json:"incidents,omitempty"`
 	OverdueHolds       map[string]string `json:"overdue_holds,omitempty"`
 	RowlessHolds       map[string]string `json:"rowless_holds,omitempty"`
+	UnusableStreams    map[string]string `json:"unusable_streams,omitempty"`
 
 	JointMarkOpen       map[string]string `json:"joint_mark_open,omitempty"`
 	JointDeciderSilent  map[string]string `json:"joint_decider_silent,omitempty"`
@@ -58,6 +60,7 @@ func (l *Listed) Each(visit func(kind Kind, causes map[string]string)) {
 	visit(Incidents, l.Incidents)
 	visit(OverdueHolds, l.OverdueHolds)
 	visit(RowlessHolds, l.RowlessHolds)
+	visit(UnusableStreams, l.UnusableStreams)
 	visit(JointMarkOpen, l.JointMarkOpen)
 	visit(JointDeciderSilent, l.JointDeciderSilent)
 	visit(JointDeciderMissing, l.JointDeciderMissing)

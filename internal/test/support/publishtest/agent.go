@@ -43,6 +43,7 @@ func Open(t testing.TB, settings agent.Opener) (*Agent, error) {
 	registry := prometheus.NewRegistry()
 	backend, err := settings.Open(t.Context(), &agent.Environment{
 		Service: "events", MaxInFlight: 64, Registerer: registry, Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
+		RequestSweep: func(context.Context) {},
 	})
 	if err != nil {
 		return nil, err
