@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/protocol/signature"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 	"github.com/assent-tx/assent/rm/rmtest"
 )
@@ -115,7 +116,7 @@ func TestValidationIsRegisteredOnlyWhereDefined(t *testing.T) {
 		t.Errorf("an action without validation is encoded as %s, %v", encoded, err)
 	}
 	w := httptest.NewRecorder()
-	p.Handler().ServeHTTP(w, httptest.NewRequest(http.MethodPost, base+"plain/validate", nil))
+	p.Handler().ServeHTTP(w, testkit.LocalRequest(http.MethodPost, base+"plain/validate", nil))
 	if w.Code != http.StatusNotFound {
 		t.Errorf("validate of an action without validation: %d", w.Code)
 	}
@@ -172,7 +173,7 @@ func TestHandlerServesAnActionResource(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r := httptest.NewRequest(http.MethodPost, "/assent/actions/"+c.action+"/"+c.phase, strings.NewReader(`{"payload":1}`))
+		r := testkit.LocalRequest(http.MethodPost, "/assent/actions/"+c.action+"/"+c.phase, strings.NewReader(`{"payload":1}`))
 		r.Header.Set("Content-Type", "application/json")
 		r.Header.Set("Idempotency-Key", transaction+"/2/"+c.phase)
 		if c.afterCommit {
@@ -201,8 +202,8 @@ func TestOnlyTheURLForRunsTakesAPredecessor(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r, w := httptest.NewRequest(http.MethodPost, "/assent/actions/"+route, strings.NewReader("1")), httptest.NewRecorder()
-		r.RemoteAddr, r.Host = "127.0.0.1:1", "127.0.0.1"
+		r, w := testkit.LocalRequest(http.MethodPost, "/assent/actions/"+route, strings.NewReader("1")), httptest.NewRecorder()
+		r.Host = "127.0.0.1"
 		r.Header = http.Header{"Content-Type": {"application/json"}, "Idempotency-Key": {transaction + "/1/do"}, "Assent-After": {"p/1"}}
 		h.ServeHTTP(w, r)
 		if got := fmt.Sprintf("%d %t %s", w.Code, p.last.InRuns, p.last.After); got != want {

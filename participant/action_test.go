@@ -120,7 +120,7 @@ func act(t *testing.T, h http.Handler, tx, path, body string, want int, headers 
 }
 
 func ask(h http.Handler, tx, path, body string, headers ...string) *httptest.ResponseRecorder {
-	r := httptest.NewRequest(http.MethodPost, "/assent/actions/"+path, strings.NewReader(body))
+	r := testkit.LocalRequest(http.MethodPost, "/assent/actions/"+path, strings.NewReader(body))
 	r.Header.Set("Content-Type", "application/json")
 	r.Header.Set("Idempotency-Key", tx+"/2/"+path[strings.LastIndex(path, "/")+1:])
 	r.Header.Set("Assent-Service", "hotel")

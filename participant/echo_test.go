@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -33,8 +34,7 @@ func (a fixedAction) respond(route, contentType, body string) *httptest.Response
 }
 
 func (a fixedAction) respondAndLog(log slog.Handler, route, contentType, body string) *httptest.ResponseRecorder {
-	r := httptest.NewRequest(http.MethodPost, "/assent/"+route, strings.NewReader(body))
-	r.RemoteAddr = "127.0.0.1:1"
+	r := testkit.LocalRequest(http.MethodPost, "/assent/"+route, strings.NewReader(body))
 	r.Header.Set("Content-Type", contentType)
 	r.Header.Set("Idempotency-Key", "0197b0c4-8000-7abc-8000-000000000001/1/do")
 	w := httptest.NewRecorder()

@@ -72,7 +72,7 @@ func ExamplePostgreSQLPrepared() {
 	}
 	defer p.Close()
 	listener, err := net.Listen("tcp", ":8080")
-	if err == nil { // ASSENT_URL names the coordinator
+	if err == nil { // ASSENT_URL names the coordinator, and ASSENT_SERVICE_KEY_FILE the signing key
 		err = p.Serve(ctx, listener, participant.ServeConfig{URL: "http://stock.internal:8080/assent"})
 	}
 	if err != nil {

@@ -56,7 +56,7 @@ func finishCall(id string, phase participant.Phase) *participant.Call {
 
 func post(t *testing.T, h http.Handler, path string, body string) *httptest.ResponseRecorder {
 	t.Helper()
-	r := httptest.NewRequest(http.MethodPost, path, strings.NewReader(body))
+	r := testkit.LocalRequest(http.MethodPost, path, strings.NewReader(body))
 	r.Header.Set("Content-Type", "application/json")
 	w := httptest.NewRecorder()
 	h.ServeHTTP(w, r)
@@ -349,7 +349,7 @@ func TestInDoubtBranchesAreListedByPage(t *testing.T) {
 	}
 	for _, query := range []string{"limit=0", "limit=x", "after=x", "after=" + want[0], "after=" + want[0] + "/-1"} {
 		w := httptest.NewRecorder()
-		p.Handler().ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/in-doubt?"+query, nil))
+		p.Handler().ServeHTTP(w, testkit.LocalRequest(http.MethodGet, "/in-doubt?"+query, nil))
 		if w.Code != 400 {
 			t.Errorf("%s: status = %d, want 400", query, w.Code)
 		}
@@ -396,12 +396,12 @@ func TestHTTPErrorResponses(t *testing.T) {
 		}
 	}
 	w := httptest.NewRecorder()
-	h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/prepare", nil))
+	h.ServeHTTP(w, testkit.LocalRequest(http.MethodGet, "/prepare", nil))
 	if w.Code != 405 || w.Header().Get("Allow") != "POST" {
 		t.Errorf("GET: %d %v", w.Code, w.Header())
 	}
 	w = httptest.NewRecorder()
-	h.ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/prepare", strings.NewReader(`{}`)))
+	h.ServeHTTP(w, testkit.LocalRequest(http.MethodPost, "/prepare", strings.NewReader(`{}`)))
 	if w.Code != 415 {
 		t.Errorf("no Content-Type: %d", w.Code)
 	}
@@ -546,12 +546,12 @@ func TestRegisterRetriesOnlyTransientFailures(t *testing.T) {
 	t.Cleanup(server.Close)
 	ctx, cancel := context.WithTimeout(context.Background(), deadline)
 	defer cancel()
-	if err := p.Register(ctx, server.URL+"/", "http://10.0.0.1:80/assent/"); err != nil {
+	if err := p.Register(ctx, server.URL+"/", "http://127.0.0.1:80/assent/"); err != nil {
 		t.Fatal(err)
 	}
-	const want = `{"http":{"prepare":"http://10.0.0.1:80/assent/prepare","commit":"http://10.0.0.1:80/assent/commit",` +
-		`"rollback":"http://10.0.0.1:80/assent/rollback","status":"http://10.0.0.1:80/assent/status",` +
-		`"in_doubt":"http://10.0.0.1:80/assent/in-doubt","batch":"http://10.0.0.1:80/assent/batch"},` +
+	const want = `{"http":{"prepare":"http://127.0.0.1:80/assent/prepare","commit":"http://127.0.0.1:80/assent/commit",` +
+		`"rollback":"http://127.0.0.1:80/assent/rollback","status":"http://127.0.0.1:80/assent/status",` +
+		`"in_doubt":"http://127.0.0.1:80/assent/in-doubt","batch":"http://127.0.0.1:80/assent/batch"},` +
 		`"capabilities":["one_phase","read_only","list_in_doubt","tombstone"],"limits":{"max_in_flight":64},"identity":"`
 	if len(bodies) != 4 || string(bodies[3]) != want+p.Identity()+`","own_watermark":true}` {
 		t.Errorf("%d attempts, last %s", len(bodies), bodies[len(bodies)-1])

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/assent-tx/assent/internal/text/input"
+	"github.com/assent-tx/assent/participant/internal/serve"
 )
 
 // Registration is the body of PUT /v1/services/{name}.
@@ -65,6 +66,9 @@ type Registration struct {
 	bound func(context.Context) (string, error)
 	// admitsTests exempts the clusters of package assenttest from bound.
 	admitsTests bool
+	// checkURL fails if the handler would refuse the calls that arrive at the registered URL. It is nil if the handler's
+	// Trust is unknown.
+	checkURL func() error
 }
 
 // Declaration describes the parameters of an operation, and the locks that follow from them.
@@ -200,6 +204,9 @@ func RegistrationFor(resource Resource, baseURL string) Registration {
 	}); ok {
 		r.bound = bound.Cluster
 	}
+	if p, ok := resource.(participantResource); ok {
+		r.checkURL = func() error { return p.participant().checkURL(base) }
+	}
 	if actions := ActionsOf(resource); actions != nil {
 		r.Actions = make(map[string]ActionEndpoints)
 		for name, info := range actions.Actions() { // in any order: the result is a map
@@ -221,6 +228,15 @@ func RegistrationFor(resource Resource, baseURL string) Registration {
 		}
 	}
 	return r
+}
+
+// checkURL rejects a URL beyond loopback for a participant that serves only its own host. Otherwise a new instance would
+// look healthy, while it refuses even the commits of prepared branches.
+func (p *Participant) checkURL(baseURL string) error {
+	if p.servesOtherHosts.Load() {
+		return nil
+	}
+	return serve.CheckLocalURL(baseURL)
 }
 
 // address returns one of the service's URLs.

@@ -40,7 +40,7 @@ const signedID = "0197b0c4-8000-7abc-8000-000000000001"
 // signedAction returns a request for "NAME/PHASE" whose signature has the given age.
 func signedAction(key signature.Key, at string, branch int, ago time.Duration, when string) *http.Request {
 	const body = `{"payload":"canary"}`
-	r := httptest.NewRequest("POST", "/actions/"+at, strings.NewReader(body))
+	r := testkit.LocalRequest("POST", "/actions/"+at, strings.NewReader(body))
 	about := signature.Subject{Key: fmt.Sprintf("%s/%d/%s", signedID, branch, path.Base(at)), Action: path.Dir(at)}
 	r.Header = http.Header{"Content-Type": {"application/json"}, "Idempotency-Key": {about.Key}, "Assent-When": {when}}
 	signature.Sign(r.Header, []signature.Key{key}, about, time.Now().Add(-ago), []byte(body))
@@ -104,7 +104,7 @@ func TestKeyFileFromEnvironmentIsReloaded(t *testing.T) {
 		}
 	}
 	lists := func(h http.Handler, key signature.Key) bool {
-		r := httptest.NewRequest("GET", "/in-doubt", nil)
+		r := testkit.LocalRequest("GET", "/in-doubt", nil)
 		signature.Sign(r.Header, []signature.Key{key}, signature.InDoubt, time.Now(), nil)
 		return statusAt(h, r) == 200
 	}
@@ -140,6 +140,7 @@ func (quotingError) SQLState() string { return "22P02" }
 func TestLogWarnsOnceAndHoldsNoData(t *testing.T) {
 	var logged bytes.Buffer
 	p := start(t, openLedger(t, ledgerFile(t)), func(c *participant.Config) {
+		c.Unsigned = true
 		c.Logger = slog.New(slog.NewTextHandler(&logged, &slog.HandlerOptions{Level: slog.LevelDebug}))
 		c.Actions = map[string]participant.Action{"mail": {Do: func(_ context.Context, _ *sql.Tx, payload json.RawMessage) (json.RawMessage, error) {
 			return nil, fmt.Errorf("cannot send %s to %q: %w", payload, "canary", quotingError{})

@@ -52,7 +52,7 @@ func sendOperations(t *testing.T, h http.Handler, tx, phase, onMisfit string, ex
 		}
 	}
 	offset := map[string]string{"execute": "first", "prepare": "executed"}[phase]
-	r := httptest.NewRequest(http.MethodPost, "/"+phase, strings.NewReader(fmt.Sprintf(
+	r := testkit.LocalRequest(http.MethodPost, "/"+phase, strings.NewReader(fmt.Sprintf(
 		`{"transaction":%q,"branch":1,"service":"ledger","cluster":%q,"phase":%q,"operations":[%s],"count":%d,%q:%d,"digest":%q}`,
 		tx, cluster, phase, strings.Join(sent, ","), len(sent), offset, executed, participant.Digest(all))))
 	r.Header.Set("Content-Type", "application/json")

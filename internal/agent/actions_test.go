@@ -15,6 +15,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"github.com/assent-tx/assent/internal/protocol/cleanup"
+	"github.com/assent-tx/assent/internal/protocol/problem"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -110,6 +112,33 @@ func TestAgentWithOnlyActionsListsItsFailingCleanup(t *testing.T) {
 	}
 }
 
+// The command decides whether an agent may run without a key, so its handler must not refuse other hosts.
+func TestAgentWithoutAKeyServesOtherHosts(t *testing.T) {
+	settings := &Settings{Service: "events", Database: &fakeQueue{}, Listen: "127.0.0.1:0", Coordinator: "http://127.0.0.1:1"}
+	a := testkit.Value(Start(t.Context(), settings, &Process{
+		Registry: prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler), Guard: func(h http.Handler, _ string) http.Handler { return h },
+	}))(t)
+	defer a.Close()
+	defer a.server.Close()
+	w := httptest.NewRecorder()
+	a.server.Handler.ServeHTTP(w, httptest.NewRequest(http.MethodGet, path+"/in-doubt", nil)) // its sender is not on loopback
+	if w.Code != http.StatusOK {
+		t.Errorf("response: %d %s", w.Code, w.Body)
+	}
+}
+
+func TestActionsForwardTheProblemsOfTheBackend(t *testing.T) {
+	if got := problem.Of(newMeteredActions(nil, troubledQueue{})); len(got.UnusableStreams) != 1 {
+		t.Errorf("the resource reports %+v", got)
+	}
+}
+
+type troubledQueue struct{ queueBackend }
+
+func (troubledQueue) Problems() problem.Listed {
+	return problem.Listed{UnusableStreams: map[string]string{"orders": "sealed"}}
+}
+
 type lockedOutQueue struct{ queueBackend }
 
 func (lockedOutQueue) Ping(context.Context) error {
@@ -119,7 +148,7 @@ func (lockedOutQueue) Ping(context.Context) error {
 func TestListingReportsAnOutageOfTheBroker(t *testing.T) {
 	handler := participant.NewHandler("events", newMeteredActions(nil, lockedOutQueue{}), participant.Limits{}, slog.New(slog.DiscardHandler))
 	w := httptest.NewRecorder()
-	handler.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/in-doubt", nil))
+	handler.ServeHTTP(w, testkit.LocalRequest(http.MethodGet, "/in-doubt", nil))
 	if w.Code != http.StatusServiceUnavailable || !strings.Contains(w.Body.String(), `"unavailable":true`) {
 		t.Errorf("response: %d %s", w.Code, w.Body)
 	}

@@ -76,7 +76,11 @@ func Start(ctx context.Context, s *Settings, p *Process) (*Server, error) {
 		// An action is canceled with its call, so allow for the longest timeout of a retry.
 		limits.CallTimeout = maxTimeoutGrowth * agent.settings.ActionTimeout
 	}
-	served, err := s.Trust().Handler(s.Service, agent.resource, limits, slog.New(limitRepeats(p.Logger.Handler())))
+	// The command has refused a listener beyond loopback, unless it has protection, or the operator has waived that with
+	// --secure=false or --accept-plain. A listener on loopback may be behind the operator's proxy.
+	trust := s.Trust()
+	trust.Unsigned = true
+	served, err := trust.Handler(s.Service, agent.resource, limits, slog.New(limitRepeats(p.Logger.Handler())))
 	if err != nil {
 		agent.Close()
 		return nil, errors.Join(err, l.Close())

@@ -18,6 +18,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -104,7 +105,7 @@ func TestMessagesCarryTheCallsTraceContextAndToken(t *testing.T) {
 	} {
 		var got []Header
 		p := newPublisher(t, "events", func(op *Operation[queue]) error { got = op.Messages[0].Headers; return nil })
-		r := httptest.NewRequest(http.MethodPost, "/actions/publish/do", strings.NewReader(`{"messages":[{"queue":"a","value":1,"headers":{`+c.own+`}}]}`))
+		r := testkit.LocalRequest(http.MethodPost, "/actions/publish/do", strings.NewReader(`{"messages":[{"queue":"a","value":1,"headers":{`+c.own+`}}]}`))
 		r.Header = http.Header{
 			"Content-Type": {"application/json"}, "Idempotency-Key": {transaction + "/1/do"},
 			"Traceparent": {c.parent}, "Tracestate": {"a=1"}, "Assent-Token": {"restored"}, "Assent-Original-Token": {"original"},
@@ -199,7 +200,7 @@ func TestPublishResultsMapToHTTPResponses(t *testing.T) {
 			{"down", 503, "connection refused"},
 			{"late", 412, "stale"},
 		} {
-			r := httptest.NewRequest(http.MethodPost, "/actions/publish/"+phase, strings.NewReader(`{"messages":[{"queue":"`+c.queue+`","value":123}]}`))
+			r := testkit.LocalRequest(http.MethodPost, "/actions/publish/"+phase, strings.NewReader(`{"messages":[{"queue":"`+c.queue+`","value":123}]}`))
 			r.Header.Set("Content-Type", "application/json")
 			r.Header.Set("Idempotency-Key", transaction+"/1/"+phase)
 			r.Header.Set("Assent-When", "after_commit")

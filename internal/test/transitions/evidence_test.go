@@ -62,7 +62,7 @@ func (r *runner) evidence(branches []evidence.Branch) evidence.Report {
 
 func (r *runner) post(phase, id, members string) []byte {
 	const format = `{"cluster":%q,"service":%q,"transaction":%q,"branch":1,"phase":%q,"term":9,"shard":0,"shards":1,%s}`
-	request := httptest.NewRequest(http.MethodPost, "/"+phase, strings.NewReader(fmt.Sprintf(format, Cluster, Service, id, phase, members)))
+	request := testkit.LocalRequest(http.MethodPost, "/"+phase, strings.NewReader(fmt.Sprintf(format, Cluster, Service, id, phase, members)))
 	request.Header.Set("Content-Type", "application/json")
 	w := httptest.NewRecorder()
 	r.Handler.ServeHTTP(w, request)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/outcome"
+	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -66,7 +67,7 @@ func (r *runner) request(id string, c call) *http.Request {
 		}
 		body += fmt.Sprintf(`,"operations":[{"payload":%s}],"count":1,"digest":%q,"one_phase":%t`, c.payload, digest, c.onePhase)
 	}
-	return httptest.NewRequest(http.MethodPost, "/"+string(c.kind), strings.NewReader(body+"}"))
+	return testkit.LocalRequest(http.MethodPost, "/"+string(c.kind), strings.NewReader(body+"}"))
 }
 
 func (r *runner) actionRequest(c call) *http.Request {
@@ -74,7 +75,7 @@ func (r *runner) actionRequest(c call) *http.Request {
 	if c.kind == outcome.Undo {
 		body = `{"payload":` + body + `}`
 	}
-	request := httptest.NewRequest(http.MethodPost, "/actions/"+r.Action+"/"+string(c.kind), strings.NewReader(body))
+	request := testkit.LocalRequest(http.MethodPost, "/actions/"+r.Action+"/"+string(c.kind), strings.NewReader(body))
 	request.Header = http.Header{
 		"Assent-Cluster": {Cluster}, "Assent-Service": {Service},
 		"Assent-Term": {fmt.Sprint(c.stamp.Term)}, "Assent-Token": {c.stamp.Token},

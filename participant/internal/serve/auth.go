@@ -24,6 +24,7 @@ type Trust struct {
 	KeysFile    string
 	KeysFunc    func() []string
 	CallerNames []string
+	Unsigned    bool
 }
 
 const (
@@ -38,9 +39,10 @@ const (
 
 // Authenticator authenticates calls. Its checks write the error response and return false if they reject a call.
 type Authenticator struct {
-	keys  func() []signature.Key // nil if calls need no signature
-	names []string
-	log   *slog.Logger
+	keys     func() []signature.Key // nil if calls need no signature
+	names    []string
+	unsigned bool
+	log      *slog.Logger
 
 	warned sync.Once
 	denied atomic.Pointer[time.Time] // when a denial was last logged
@@ -48,7 +50,7 @@ type Authenticator struct {
 
 // NewAuthenticator fails if the keys cannot be read.
 func NewAuthenticator(service string, t Trust, log *slog.Logger) (*Authenticator, error) {
-	d := &Authenticator{names: slices.Clone(t.CallerNames), log: log.With("service", service)}
+	d := &Authenticator{names: slices.Clone(t.CallerNames), unsigned: t.Unsigned, log: log.With("service", service)}
 	var err error
 	switch listed := len(t.Keys) > 0; {
 	case listed && t.KeysFile != "", t.KeysFunc != nil && (listed || t.KeysFile != ""):
@@ -82,9 +84,14 @@ func parseKeys(texts []string) (keys []signature.Key, err error) {
 	return keys, nil
 }
 
+func (d *Authenticator) authenticates() bool { return d.keys != nil || len(d.names) > 0 }
+
+// LocalOnly reports whether only calls from this host are accepted.
+func (d *Authenticator) LocalOnly() bool { return !d.authenticates() && !d.unsigned }
+
 // WarnIfOpen logs a warning, once, if all calls are accepted.
 func (d *Authenticator) WarnIfOpen() {
-	if d.keys == nil && len(d.names) == 0 {
+	if !d.authenticates() && d.unsigned {
 		d.warned.Do(func() {
 			d.log.Warn("assent: the service has no key, so it accepts calls from any client that can reach it; " +
 				"'assent service key' prints a key to store in the file that " + keyFileVariable + " names")
@@ -95,6 +102,8 @@ func (d *Authenticator) WarnIfOpen() {
 // CheckCaller runs the checks that do not need the body.
 func (d *Authenticator) CheckCaller(w http.ResponseWriter, r *http.Request) bool {
 	switch {
+	case d.LocalOnly() && !isLocal(r):
+		return d.deny(w, r, http.StatusUnauthorized, errNotLocal)
 	case len(d.names) > 0 && !d.hasAllowedCert(r):
 		return d.deny(w, r, http.StatusForbidden,
 			errors.New("the call has no client certificate that this service accepts: see the nodes' --participant-cert"))

@@ -143,7 +143,7 @@ func (s *system) failingCleanup(t *testing.T) {
 	testkit.Await(t, "the clean-up fails", func() bool { return cleanup.Of(c.agent).AgeMs > 0 })
 	listing := httptest.NewRecorder()
 	handler := participant.NewHandler("shop", c.agent, participant.Limits{}, nil)
-	handler.ServeHTTP(listing, httptest.NewRequest(http.MethodGet, "/in-doubt", nil))
+	handler.ServeHTTP(listing, testkit.LocalRequest(http.MethodGet, "/in-doubt", nil))
 	if body := listing.Body.String(); !strings.Contains(body, `"cleanup_failure":{"age_ms":`) || !strings.Contains(body, "23503") {
 		t.Errorf("the listing does not report the failure: %s", body)
 	}

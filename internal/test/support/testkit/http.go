@@ -5,6 +5,7 @@ import (
 	"io"
 	"maps"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -12,6 +13,13 @@ import (
 
 // requestTimeout keeps a silent server from hanging a test whose context has no deadline.
 const requestTimeout = 5 * time.Minute
+
+// LocalRequest is like httptest.NewRequest, but its sender is on loopback, so a participant without a key accepts it.
+func LocalRequest(method, target string, body io.Reader) *http.Request {
+	r := httptest.NewRequest(method, target, body)
+	r.RemoteAddr = "127.0.0.1:1"
+	return r
+}
 
 // Request is an HTTP request whose response is read in full. Its connection is closed afterwards, so goleak finds no
 // goroutine of it, and no later request uses a connection to a server that has restarted.
