@@ -130,7 +130,8 @@ var kinds = map[Kind]kindRow{
 		alert: "AssentServiceSilent", scope: aService, badge: "Failing",
 		delays:  delays{Critical: 30 * time.Second, Warning: 2 * time.Minute, Notice: 15 * time.Minute},
 		summary: "Calls to %s are failing",
-		symptom: "Calls to a service fail or time out. That is critical after 30 s, or once it blocks keys. Before you settle, see " +
+		symptom: "Calls to a service fail or time out. That is critical after 30 s, or once it blocks keys. " +
+			"It may be frozen, so check that it is alive before you raise a timeout. Before you settle, see " +
 			"[A participant never comes back](#a-participant-never-comes-back) or [A reservation is " +
 			"stuck](#a-reservation-is-stuck).",
 	},
