@@ -3,6 +3,7 @@
 package overload
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -18,8 +19,8 @@ import (
 )
 
 var (
-	firstSeed = flag.Uint64("seed", 0, "the first seed of the comparisons with a plain queue")
-	seeds     = flag.Uint64("seeds", 30, "how many each runs")
+	firstSeed = flag.Uint64("seed", 0, "the first seed of the seeded tests")
+	seeds     = flag.Uint64("seeds", 0, "how many each runs; 0: its usual number")
 )
 
 // inTime is the part of their timeouts within which transactions must finish for the rule to protect them.
@@ -150,7 +151,8 @@ func lost(l *load) map[string]int {
 // Each workload gets the shortest timeouts that it just meets in a plain queue, where flow control is most likely to do harm.
 func TestWorkThatFinishesInAPlainQueueIsNotLost(t *testing.T) {
 	checked := uint64(0)
-	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
+	runs := cmp.Or(*seeds, 30)
+	for seed := *firstSeed; seed < *firstSeed+runs; seed++ {
 		l := drawWorkload(seed)
 		for i, results := range l.run(t, true) {
 			needed := max(results.slowest(0), 0.1) / (inTime - 0.02)
@@ -166,8 +168,8 @@ func TestWorkThatFinishesInAPlainQueueIsNotLost(t *testing.T) {
 			}
 		}
 	}
-	t.Logf("%d of %d workloads finished in time", checked, *seeds)
-	if checked < *seeds/3 {
+	t.Logf("%d of %d workloads finished in time", checked, runs)
+	if checked < runs/3 {
 		t.Error("too few workloads finished in time to show anything")
 	}
 }

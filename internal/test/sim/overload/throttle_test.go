@@ -3,6 +3,7 @@
 package overload
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"testing"
@@ -78,7 +79,7 @@ func (p *provider) run(t *testing.T, start worldMaker) (loads []*load) {
 
 // Which sagas of a customer get through a limit is a matter of luck, so the comparison counts them.
 func TestWorkThatAPlainQueueGetsPast429sIsNotLost(t *testing.T) {
-	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
+	for seed := *firstSeed; seed < *firstSeed+cmp.Or(*seeds, 30); seed++ {
 		p := drawProvider(seed)
 		plain, controlled := p.run(t, newPlainWorld), p.run(t, newWorld)
 		for customer := range p.customers {
