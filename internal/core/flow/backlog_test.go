@@ -128,6 +128,25 @@ func TestLatencyOfAServiceIsNoQueue(t *testing.T) {
 	}
 }
 
+// A new leader's first calls may all fail, and the queue of a slow service is never short again.
+func TestLatencyAfterAnOutageIsNoQueue(t *testing.T) {
+	l := newLine(shortBacklog + 1)
+	for i := range shortBacklog {
+		l.places[i].Leave()
+	}
+	l.places = l.places[shortBacklog:]
+	l.enter(79)
+	l.nowUs += 8 * second
+	for range 80 {
+		l.places[0].Served(l.nowUs, 8*second)
+		l.places = l.places[1:]
+		l.nowUs += 20 * ms
+	}
+	if l.Moving() {
+		t.Error("the service's latency is taken for a queue")
+	}
+}
+
 func TestPaceRisesWhileTheQueueStaysShort(t *testing.T) {
 	l := newLine(300)
 	l.serve(80, 100*ms, 0)

@@ -67,3 +67,16 @@ func TestOrderOfCalls(t *testing.T) {
 		}
 	}
 }
+
+func TestNewCallOfASlowServiceIsNotTooLate(t *testing.T) {
+	for waitedUs, want := range map[int64]bool{0: false, 2 * second: true} {
+		p := newPool()
+		p.actionOf(work()).first.averageUs = 7 * second
+		p.Add(work())
+		c := work()
+		c.DeadlineUs, c.TimeoutUs, c.Overloaded = timeoutUs, timeoutUs, true
+		if got := p.TooLate(waitedUs, c); got != want {
+			t.Errorf("after %d µs: too late = %t, want %t", waitedUs, got, want)
+		}
+	}
+}

@@ -208,3 +208,17 @@ func TestLongCallsDoNotBlockAWindow(t *testing.T) {
 		}
 	})
 }
+
+// The service has a queue, and then becomes so slow that every call times out. It still works on those calls.
+func TestFloodedServiceRecoversFromASlowdown(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1)
+		cards := w.register("cards", &service{workers: 4, work: 700 * ms})
+		sagas := w.offer(submits(saga("cards")), phase{10, 20.0 / 7}, phase{40, 120.0 / 7}, phase{70, 20.0 / 7})
+		time.Sleep(25 * time.Second)
+		cards.change(func() { cards.work *= 8 })
+		time.Sleep(25 * time.Second)
+		cards.change(func() { cards.work /= 8 })
+		wantNoFailures(t, sagas, 80)
+	})
+}
