@@ -150,3 +150,31 @@ func TestDroppedMessageLeavesItsList(t *testing.T) {
 	drop(0)
 	r.calling(2)
 }
+
+func TestBacklogDoesNotDelayTheRestOfAList(t *testing.T) {
+	r := newRunTester(t, 0)
+	refuseAll := func(forUs int64) (second []txnid.ID) {
+		for range forUs / 1000 {
+			for len(r.inFlight) > 0 {
+				if c := r.inFlight[0]; c.Branch == 1 {
+					second = append(second, c.ID)
+					r.end(CallDone{Response: Executed})
+				} else {
+					r.end(CallDone{Response: Refused})
+				}
+			}
+			r.pass(1000)
+		}
+		return second
+	}
+	for range 1000 {
+		r.list("1", "m")
+	}
+	refuseAll(6_000_000)
+	for range 100 {
+		r.list("1", "m", "m")
+	}
+	if second := refuseAll(1_000_000); len(second) != 100 {
+		t.Errorf("%d of 100 lists have continued after a second", len(second))
+	}
+}
