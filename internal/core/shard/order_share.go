@@ -33,8 +33,8 @@ func (s *Shard) exceedsOrderKeyShare(command []byte, services []txn.OutboxUse) *
 		switch actions, bytes := s.outboxPools(k.Service); {
 		case exceeds(actions, int64(k.Actions)), exceeds(bytes, int64(k.Bytes)):
 			return flow.OrderKeyOutbox.RejectFor(user, k.Service, k.Key, k.Actions, k.Bytes)
-		case node != "" && exceeds(memory, k.Memory()):
-			return flow.OrderKeyMemory.RejectFor(user, node, k.Key, k.Service, k.Memory())
+		case node != "" && exceeds(memory, k.Memory):
+			return flow.OrderKeyMemory.RejectFor(user, node, k.Key, k.Service, k.Memory)
 		}
 	}
 	return nil

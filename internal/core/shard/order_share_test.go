@@ -72,6 +72,19 @@ func TestBlockedOrderKeyLeavesRoomForOthers(t *testing.T) {
 	}
 }
 
+func TestOrderKeyIsChargedForItsWholeTransactions(t *testing.T) {
+	r := newRunTester(t, 0)
+	b := &txn.Begin{Branches: []txn.BeginBranch{
+		{Service: "m", Generation: 1, Ops: [][]byte{{1}}, Action: &txn.Action{Name: "send", Kind: txn.Retriable, Order: "blocked"}},
+		{Service: "n", Generation: 1, Ops: [][]byte{make([]byte, 50_000)}, Action: &txn.Action{Name: "send", Kind: txn.Retriable}},
+	}}
+	r.submit(b)
+	uses := r.sh.State().OrderKeyUses(txn.AppendBegin(nil, b))
+	if want := r.sh.State().MemoryAt("m"); len(uses) != 1 || uses[0].Memory != want || want < 50_000 {
+		t.Errorf("the key uses %+v, and its service %d bytes", uses, want)
+	}
+}
+
 func TestOneOrderKeyMayFillTheOutboxInAnOutage(t *testing.T) {
 	r := newRunTester(t, 0)
 	r.sh.cfg.MaxOutboxActions = 80

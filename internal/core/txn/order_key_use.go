@@ -25,12 +25,8 @@ func (v *serviceEntry) countOrdered(order string, count, bytes int) {
 // OrderKeyUse is the part of a service's outbox in this shard that has one order key.
 type OrderKeyUse struct {
 	OutboxUse
-	Key string // without the service's name
-}
-
-// Memory estimates the memory of the key's messages, as if each had a transaction of its own.
-func (u *OrderKeyUse) Memory() int64 {
-	return int64(u.Actions*(recordBytes+branchBytes+actionBytes+messageBytes+orderBytes+orderKeyUseBytes) + u.Bytes)
+	Key    string // without the service's name
+	Memory int64  // the part of State.MemoryAt that waits for the key's messages: whole transactions, with their results
 }
 
 // OrderKeyUses returns the current use of each order key of an encoded BEGIN or ENLIST. It omits keys without pending
@@ -43,7 +39,8 @@ func (s *State) OrderKeyUses(command []byte) (list []OrderKeyUse) {
 		}
 		for key := range strings.SplitSeq(a.Order, OrderSeparator) {
 			if p, pending := v.byOrderKey[key]; pending {
-				list = append(list, OrderKeyUse{OutboxUse{Service: service, Actions: p.count, Bytes: p.bytes}, key})
+				use := OutboxUse{Service: service, Actions: p.count, Bytes: p.bytes}
+				list = append(list, OrderKeyUse{use, key, s.memory.byOrderKey[serviceOrderKey{service, key}]})
 			}
 		}
 	})
