@@ -193,7 +193,7 @@ var (
 		Hint:    responds + ", or give the node more memory; see assent status",
 	})
 	OrderKeyMemory = define(Limit{
-		What: "memory for the messages with one order key", Flag: "--memory-limit", Default: byFairShare,
+		What: "memory for the transactions that wait for one order key", Flag: "--memory-limit", Default: byFairShare,
 		Cause: CauseMemory, RetryAfterMs: 1000,
 		Message: "node %s is low on memory, and the order key %q of service %q holds %d bytes", Hint: freeTheKey,
 	})

@@ -2,6 +2,7 @@ package shard
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -11,13 +12,13 @@ import (
 // hotTransfer needs the key that is in demand at the shard of busyB.
 const hotTransfer = transfer + " X a/k"
 
-// suspectB returns a shard at which the prepares of t1 and t2 have failed at service "b" for 5 s. Each took a second.
+// suspectB returns a shard at which the prepares of t1 and t2 have failed at service "b" for 5 s.
 func suspectB(t *testing.T, shards uint32) play {
 	t.Helper()
 	cfg := scenarioDefaults()
 	cfg.Shards = shards
 	p := newPlay(t, cfg).do("after 1; submit t1 b timeout=600000; submit t2 b timeout=600000")
-	return p.do("answer t1 0 lost took=1000; answer t2 0 lost took=1000; after 5000")
+	return p.do("answer t1 0 lost; answer t2 0 lost; after 5000")
 }
 
 // busyB is like suspectB, but a submission with a long timeout has since taken the key a/k, and has been rolled back at "a".
@@ -37,12 +38,6 @@ func TestOnlyAVoteClearsASuspectService(t *testing.T) {
 	p.do("rollback t1; answer t1 0 ok; rollback t2; answer t2 0 ok; answer t8 1 ok; after 250").wantWaiting("b", 1)
 	p.do("submit t4 undoable=b; answer t4 0 done; after 250").wantWaiting("b", 1)
 	p.do("submit t5 b; answer t5 0 no; after 250").shows("BEGIN t3")
-}
-
-func TestRollbackThatRecoversStartsOneTest(t *testing.T) {
-	p := busyB(t).do("submit t3 %s; submit t4 %s; answer t8 1 lost; after 2000", hotTransfer, hotTransfer)
-	p.do("answer t8 1 ok; after 250").shows("BEGIN t3")
-	p.do("after 1000").wantWaiting("b", 1)
 }
 
 func TestSuspectServiceVotesBeforeTheOthersPrepare(t *testing.T) {
@@ -93,16 +88,33 @@ func TestSubmissionThatTimesOutTestsASuspectServiceOnce(t *testing.T) {
 	p := tested()
 	p.do("answer t3 1 lost").shows("ABORT t3").lacks("t4")
 	p.do("after 1000").shows("t4 aborted (TIMEOUT: b is unreachable")
-	p.do("submit t5 a b awaits timeout=8998 X a/k; after 8998").shows("t5 aborted").lacks("BEGIN") // the key rests for 10 s
+	p.do("submit t5 a b awaits timeout=8998 X a/k; after 8998").shows("t5 aborted").lacks("BEGIN") // a test every 10 s
 	p.do("submit t6 a b awaits timeout=10 X a/k; after 10").shows("BEGIN t6")
 }
 
-func TestSuspectServiceIsTestedSoonerWithOtherKeys(t *testing.T) {
-	const hasty = "a b awaits timeout=250"
-	p := suspectB(t, 1).do("submit t8 %s X a/k X a/other", transfer) // afterwards, those keys are in demand
-	p.do("submit t3 %s X a/k; after 250", hasty).shows("BEGIN t3")
-	p.do("submit t4 %s X a/other; after 250", hasty).shows("BEGIN t4")
-	p.do("submit t5 %s X a/k; after 250; after 250", hasty).shows("t5 aborted").lacks("BEGIN")
+func TestShardsShareTheirTestsOfASuspectService(t *testing.T) {
+	const hasty = "a b awaits timeout=250 X a/k"
+	busy := func() play {
+		return suspectB(t, 2).do("submit t8 a b awaits timeout=600000 X a/k; rollback t8; answer t8 0 ok")
+	}
+	p := busy().do("submit t3 %s; after 249", hasty)
+	later := p.time()
+	later.MonoUs += 1000
+	p.sh.Step(later, &Tick{})
+	if !slices.ContainsFunc(p.sh.Ready().Messages, func(m Message) bool { return m.Kind == MessageTested && m.To == 1 }) {
+		t.Error("the other shard does not learn of the test")
+	}
+
+	p = busy()
+	p.step(&Message{Kind: MessageTested, From: 1, Service: "b"})
+	p.do("after 9000; submit t3 %s; after 250", hasty).shows("t3 aborted").lacks("BEGIN")
+	p.do("after 500; submit t4 %s; after 250", hasty).shows("BEGIN t4")
+}
+
+func TestOtherServicesGetTheWholeTimeoutAfterASuspectsVote(t *testing.T) {
+	p := suspectB(t, 1).do("submit t3 a b awaits timeout=10000; after 6000; answer t3 1 yes")
+	p.do("after 9999").lacks("ABORT t3")
+	p.do("after 1").shows("no vote from a")
 }
 
 func TestOnlyKeysInDemandMakeASubmissionWait(t *testing.T) {
