@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -37,7 +38,9 @@ func (c *Cluster) relayInfo() (reaches []string, leads []leaderReport) {
 			}
 		}
 	}
+	// The order of the map must not change the digest of the status.
 	slices.Sort(reaches)
+	slices.SortFunc(leads, func(a, b leaderReport) int { return cmp.Or(cmp.Compare(a.Shard, b.Shard), cmp.Compare(a.Term, b.Term)) })
 	return reaches, leads
 }
 
