@@ -36,7 +36,7 @@ type benchCmd struct {
 	Scaling      bool          `help:"Measure how the cost of a transaction grows with nodes, shards, services and open transactions, in about ten minutes. Ignores the settings above."`
 	Contention   bool          `help:"Measure conflicting transactions (hot keys, long readers, lock upgrades) in about two and a half minutes. Of the settings above, --concurrency, --shards, --nodes and --duration (per workload) apply."`
 	Tables       string        `placeholder:"TEXT" help:"With --scaling, run only the tables whose name contains this text (scale-out, shards, services, open, 3 nodes); with --contention, only the matching workloads (zipf, hot, reader, once, steps)."`
-	NodeCPU      float64       `placeholder:"CORES" help:"With --scaling or --rate: limit each node to this many cores, such as 0.2; --scaling then doubles the length of its rounds. Needs permission to create Linux cgroups below this process's own (v1) or beside it (v2)."`
+	NodeCPU      float64       `placeholder:"CORES" help:"With --rate: limit each node to this many cores, such as 0.2. Needs permission to create Linux cgroups below this process's own (v1) or beside it (v2)."`
 	Participants string        `enum:"http,postgres,postgres-agents,mysql,redis,kafka,nats,rabbitmq" default:"http" help:"Kind of participants: http (services that respond immediately); postgres (databases with agents in the coordinator's process); postgres-agents, mysql or redis (one process per agent); or kafka, nats or rabbitmq (one broker and its agent)."`
 	Inside       bool          `help:"With mysql, redis or a broker: run the agents in the coordinator's process."`
 	DSN          []string      `name:"dsn" placeholder:"DSN" help:"Database to transfer money between, once for each participant; or the broker. Replaces the schema assent_bench in PostgreSQL, the databases assent_bench_1, assent_bench_2, ... in MySQL, and the keys with those prefixes in Redis. In a broker it creates and deletes a topic, stream or queue."`
@@ -64,8 +64,8 @@ type benchCmd struct {
 func (*benchCmd) Help() string {
 	return `Measures committed transactions on one machine. The clients run in this process,
 participants that respond immediately in a second, and the coordinator in a third.
-Every append is synced to disk. The command fails unless every transaction was
-prepared and committed exactly once at each participant.
+Every append is synced to disk. The command fails unless every transaction took
+effect exactly once at each participant. A repeated call is allowed, and is counted.
 
 Rates depend on the machine, so the run also measures a baseline, the floor, in
 alternating rounds: the bare HTTP calls that one transaction needs (one from the client
@@ -74,7 +74,7 @@ of the same number and size to the same kind of log. ratio_to_floor is the trans
 rate divided by the rate that the slower of the two would allow.
 
 With --actions, each participant gets one call, also in the floor. The audit checks
-that every action ran exactly once and in order, and that none was undone.
+that every action took effect once and in order, and that none was undone.
 
 docs/reference/performance.md describes the workloads below, and their baselines.
 Participants may share a server. On PostgreSQL, each needs a database of its own.
@@ -176,14 +176,14 @@ func (c *benchCmd) print(report interface{ Print(w io.Writer) }, err error) erro
 }
 
 func (c *benchCmd) checkNodeCPU() error {
-	applies := (c.Scaling || len(c.Rate) > 0) && c.URL == ""
+	applies := len(c.Rate) > 0 && c.URL == ""
 	inRange := c.NodeCPU >= serveproc.MinCores && c.NodeCPU <= float64(runtime.NumCPU())
 	switch {
 	case c.NodeCPU == 0:
 		return nil
 	case !applies:
-		return errors.New("--node-cpu applies only to --scaling and --rate: " +
-			"add --scaling --tables scale-out, and omit --url and other measurements")
+		return errors.New("--node-cpu applies only to --rate, with nodes that the benchmark starts: " +
+			"omit --node-cpu, or add --rate 3x and omit --url")
 	case !inRange:
 		return fmt.Errorf("--node-cpu must be a number of cores from %v to %d, such as 0.2", serveproc.MinCores, runtime.NumCPU())
 	}

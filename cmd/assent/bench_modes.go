@@ -85,8 +85,8 @@ func (c *benchCmd) runTransactions(ctx context.Context, cfg bench.Config) error 
 }
 
 func (c *benchCmd) runScaling(ctx context.Context, cfg bench.Config) error {
-	report, err := bench.RunScaling(ctx, cfg.Binary, c.Dir, c.Tables, c.NodeCPU, os.Stderr)
-	return errors.Join(err, c.printPartial(report, len(report.Rows)))
+	report, err := bench.RunScaling(ctx, cfg.Binary, c.Dir, c.Tables, os.Stderr)
+	return errors.Join(err, c.printPartial(report, len(report.ScaleOut)+len(report.Rows)))
 }
 
 func (c *benchCmd) runContention(ctx context.Context, cfg bench.Config) error {

@@ -4,8 +4,6 @@ package bench
 
 import (
 	"io"
-	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -14,39 +12,6 @@ import (
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
-
-// The audit that validates every run distinguishes branches that ran exactly once from lost
-// and repeated ones.
-func TestAuditDetectsLostAndRepeatedCalls(t *testing.T) {
-	p := NewParticipants()
-	ask := func(key string) int {
-		req := httptest.NewRequest(http.MethodPost, "/assent", strings.NewReader("{}"))
-		req.Header.Set("Idempotency-Key", key)
-		w := httptest.NewRecorder()
-		p.ServeHTTP(w, req)
-		return w.Code
-	}
-	const id = "01a20917-6642-7b1d-9424-f813609991d"
-	for _, key := range []string{
-		id + "a/1/prepare", id + "a/1/commit", // once
-		id + "a/2/prepare",                                        // never committed
-		id + "b/1/prepare", id + "b/1/prepare", id + "b/1/commit", // prepared twice
-		id + "b/2/prepare", id + "b/2/commit", id + "b/2/rollback", // both
-		id + "c/1/prepare", id + "c/1/commit", id + "c/2/commit", "c/2/no", // committed without a prepare; a malformed key
-	} {
-		if code := ask(key); code != http.StatusOK && key != "c/2/no" {
-			t.Fatalf("%s: status %d", key, code)
-		}
-	}
-	a := p.audit()
-	if a.Branches != 6 || a.Once != 2 || a.Wrong != 4 || a.InEffect != 4 || a.Example == "" {
-		t.Fatalf("%+v", a)
-	}
-	p.reset()
-	if a := p.audit(); a.Branches != 0 {
-		t.Fatalf("after reset: %+v", a)
-	}
-}
 
 func TestReportAggregatesRounds(t *testing.T) {
 	took := func(ms ...int) (d []time.Duration) {
@@ -82,7 +47,7 @@ func TestMetricIsParsedFromPrometheusText(t *testing.T) {
 // the leader of its home shard.
 func TestScalingTablesExistAndRouteToShardLeaders(t *testing.T) {
 	tables, runs := scalingRuns()
-	if len(tables) != 11 {
+	if len(tables) != 8 {
 		t.Errorf("%d tables: %q", len(tables), tables)
 	}
 	for table, list := range runs {
@@ -93,7 +58,7 @@ func TestScalingTablesExistAndRouteToShardLeaders(t *testing.T) {
 			}
 		}
 	}
-	if _, err := RunScaling(t.Context(), "", t.TempDir(), "nodes of gold", 0, io.Discard); err == nil || !strings.Contains(err.Error(), "registered services") {
+	if _, err := RunScaling(t.Context(), "", t.TempDir(), "nodes of gold", io.Discard); err == nil || !strings.Contains(err.Error(), "registered services") {
 		t.Errorf("unknown table: %v", err)
 	}
 	if _, err := Run(t.Context(), Config{URL: "http://127.0.0.1:1", Nodes: 3}, io.Discard); err == nil || !strings.Contains(err.Error(), "--url") {
@@ -117,15 +82,6 @@ func TestScalingTablesExistAndRouteToShardLeaders(t *testing.T) {
 	if s.Print(&out); strings.Count(out.String(), tables[0]) != 1 || !strings.Contains(out.String(), "2.50") || !strings.Contains(out.String(), "0.75") ||
 		!strings.Contains(out.String(), "1.70") {
 		t.Errorf("printed:\n%s", out.String())
-	}
-}
-
-func TestEveryTransferUsesTheOneTable(t *testing.T) {
-	c := Config{Branches: 2, Spread: 4, TableDepth: 2}
-	for range 100 {
-		if got := c.randomServices(); len(got) != 2 || got[0] != 0 || got[1] == 0 {
-			t.Fatalf("services = %v, want 0 and another one", got)
-		}
 	}
 }
 

@@ -44,7 +44,7 @@ func (w *busyWorkload) operation(dst *strings.Builder, branch int, id string) st
 	return key
 }
 
-// audit accepts rollbacks and retried calls, which overload causes.
+// audit does not wait for the rollbacks that overload causes.
 func (w *busyWorkload) audit(ctx context.Context, transactions int) error {
 	return auditEventually(ctx, func() error {
 		a, err := w.parts.audit(ctx)

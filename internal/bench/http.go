@@ -18,6 +18,8 @@ type httpWorkload struct {
 	path  string // URL path of the participants; see Participants
 	parts *participants
 	log   *floorLog
+
+	repeated int // calls, as of the latest audit
 }
 
 func (w *httpWorkload) setUp(context.Context, string) ([]string, error) { return nil, nil }
@@ -130,16 +132,24 @@ func (w *httpWorkload) bareCalls(ctx context.Context, b *run, duration time.Dura
 	})
 }
 
-// audit waits until every branch has received each of its calls exactly once.
+// audit waits until every branch has ended, and each transaction has taken effect exactly once.
 func (w *httpWorkload) audit(ctx context.Context, transactions int) error {
-	want := transactions * w.cfg.Branches
 	return auditEventually(ctx, func() error {
 		a, err := w.parts.audit(ctx)
-		if err == nil && (a.Once != want || a.Wrong != 0) {
-			err = fmt.Errorf("%d of %d branches were %s, %d were not (%s)", a.Once, want, w.shape().audited, a.Wrong, a.Example)
+		if err != nil {
+			return err
 		}
-		return err
+		w.repeated = a.Repeated
+		return a.check(transactions * w.cfg.Branches)
 	})
+}
+
+// repeatedCalls returns the number of repeated calls that the latest audit found. Only HTTP services count them.
+func (b *run) repeatedCalls() int {
+	if w, ok := b.work.(*httpWorkload); ok {
+		return w.repeated
+	}
+	return 0
 }
 
 // errAudit means that a transaction did not take effect exactly once at every participant.

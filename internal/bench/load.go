@@ -18,6 +18,7 @@ import (
 
 	assent "github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
 // run is the state of a running benchmark.
@@ -30,7 +31,7 @@ type run struct {
 	wait  string // "wait" field of submissions; empty means "decided"
 	keyed bool   // each transaction has a new idempotency key
 
-	client       *assent.Client // nil unless Config.Spread is set
+	client       *assent.Client // nil unless the measurement has Go clients
 	unresponsive *participants  // participants for the background load; nil if there is none
 }
 
@@ -49,6 +50,7 @@ func (c *client) next() string {
 
 // coordinator is the set of nodes being measured.
 type coordinator struct {
+	nodes   *serveproc.Cluster // nil if the benchmark did not start the nodes
 	urls    []string
 	pids    []int                    // empty if the benchmark did not start the nodes
 	shards  int                      // 0 if unknown
@@ -65,7 +67,7 @@ func (c *coordinator) at(id txnid.ID) string {
 }
 
 // awaitStableLeaders waits until leadership has been stable for a few seconds. A new cluster rebalances its leaders,
-// and a new leader prepares open transactions again, which the audit would count as duplicates.
+// and that work must not count towards the transactions.
 func (b *run) awaitStableLeaders(ctx context.Context) error {
 	if len(b.coord.urls) < 2 {
 		return nil
@@ -156,9 +158,6 @@ func (b *run) putService(ctx context.Context, name string, inFlight int, kind st
 	spec := map[string]any{kind: endpoints}
 	if inFlight != defaultLimits {
 		spec["limits"] = map[string]any{"max_in_flight": inFlight, "prepare_timeout": "5m"}
-	}
-	if b.cfg.TableDepth > 0 && name == service(0) {
-		spec["lock_partitions"], spec["lock_partition_depth"] = b.coord.shards, b.cfg.TableDepth
 	}
 	body, err := json.Marshal(spec)
 	if err != nil {
@@ -342,9 +341,6 @@ func (b *run) transactions(ctx context.Context, duration time.Duration) (sample,
 	if err := b.findLeaders(ctx); err != nil {
 		return sample{}, err
 	}
-	if b.client != nil {
-		return b.inParallel(ctx, duration, func(c *client) error { return b.transfer(ctx, c) })
-	}
 	return b.inParallel(ctx, duration, func(c *client) error {
 		id, submission := b.nextSubmission()
 		status, answer, err := b.submit(ctx, c, id, submission)
@@ -353,26 +349,4 @@ func (b *run) transactions(ctx context.Context, duration time.Duration) (sample,
 		}
 		return err
 	})
-}
-
-// transfer submits a transaction through the Go client. Its idempotency key determines its home shard. It has one
-// operation, with a lock of its own, at each of Config.Branches random services.
-func (b *run) transfer(ctx context.Context, c *client) error {
-	key := c.next()
-	payload, locks := strings.Repeat("x", b.cfg.Payload), []assent.Lock{{Key: "k/" + key}}
-	operations := make([]assent.Operation, b.cfg.Branches)
-	for i, s := range b.cfg.randomServices() {
-		operations[i] = assent.Operation{Service: service(s), Payload: payload, Locks: locks}
-	}
-	_, err := b.client.Submit(ctx, assent.Submission{IdempotencyKey: &key, Operations: operations, Decided: true})
-	return err
-}
-
-// randomServices returns the numbers of the services for one transfer.
-func (c *Config) randomServices() []int {
-	all := mathrand.Perm(c.Spread)
-	if c.TableDepth > 0 {
-		all[slices.Index(all, 0)], all[0] = all[0], 0
-	}
-	return all[:c.Branches]
 }

@@ -53,16 +53,47 @@ type stripe struct {
 	seen map[[38]byte]counts // by "transaction/branch"; pointer-free, so that the GC does not scan it during a run
 }
 
-type counts struct{ prepared, committed, done, other uint32 }
+// counts holds the number of calls that one branch has received. undone includes rollbacks, and early counts the calls of
+// an action that came before any call of the previous action.
+type counts struct{ prepared, committed, done, undone, early uint32 }
+
+// inEffect reports whether the branch was prepared and committed, or its action was done, and nothing contradicts that.
+func (c counts) inEffect() bool {
+	twoPhase, action := c.prepared > 0 && c.committed > 0 && c.done == 0, c.done > 0 && c.prepared+c.committed == 0
+	return (twoPhase || action) && c.undone+c.early == 0
+}
+
+// aborted reports whether the branch has ended without an effect.
+func (c counts) aborted() bool { return c.undone > 0 && c.committed+c.early == 0 }
+
+func (c counts) repeated() (calls int) {
+	for _, n := range []uint32{c.prepared, c.committed, c.done, c.undone} {
+		calls += max(int(n)-1, 0)
+	}
+	return calls
+}
 
 // Audit summarizes the calls that the branches received.
+//
+// The protocol allows a call to be repeated, as after a timeout or a change of leader. A participant recognizes such a
+// call by its transaction and branch, so the effect happens once. A submission that runs twice has two transaction ids,
+// so a repeated effect shows as too many branches in effect.
 type Audit struct {
-	Branches  int    `json:"branches"`
-	Once      int    `json:"once"`  // prepared and committed exactly once, or an action done exactly once and in order
-	Wrong     int    `json:"wrong"` // anything else
-	Example   string `json:"example"`
-	Malformed int    `json:"malformed"`
-	InEffect  int    `json:"in_effect"` // committed or done at least once, and neither rolled back nor undone
+	InEffect int    `json:"in_effect"` // branches
+	Wrong    int    `json:"wrong"`     // branches that are neither in effect nor aborted
+	Example  string `json:"example"`   // of a wrong branch
+	Repeated int    `json:"repeated"`  // calls
+}
+
+// check returns an error unless the given number of branches are in effect, and all others have aborted.
+func (a *Audit) check(branches int) error {
+	switch {
+	case a.Wrong > 0:
+		return fmt.Errorf("%d branches have not ended, or got contradictory calls (%s)", a.Wrong, a.Example)
+	case a.InEffect != branches:
+		return fmt.Errorf("%d branches are in effect, but the committed transactions have %d", a.InEffect, branches)
+	}
+	return nil
 }
 
 // NewParticipants returns participants with empty counts.
@@ -183,11 +214,11 @@ func (p *Participants) count(key string) ([]byte, bool) {
 		if id[37] == '1' || s.seen[before] != (counts{}) { // the branches of a transaction share a stripe
 			c.done++
 		} else {
-			c.other++
+			c.early++
 		}
 		return actionResult, true
 	default:
-		c.other++
+		c.undone++
 	}
 	return rolledBack, true
 }
@@ -198,16 +229,14 @@ func (p *Participants) audit() Audit {
 		s := &p.stripes[i]
 		s.mu.Lock()
 		for id, c := range s.seen {
-			a.Branches++
-			if c.committed+c.done > 0 && c.other == 0 {
+			a.Repeated += c.repeated()
+			switch {
+			case c.inEffect():
 				a.InEffect++
-			}
-			if c == (counts{prepared: 1, committed: 1}) || c == (counts{done: 1}) {
-				a.Once++
-			} else {
+			case !c.aborted():
 				a.Wrong++
-				a.Example = fmt.Sprintf("%s: prepared %d times, committed %d times, done in order %d times, %d other calls",
-					id, c.prepared, c.committed, c.done, c.other)
+				a.Example = fmt.Sprintf("%s: prepared %d times, committed %d, done %d, done too early %d, rolled back or undone %d",
+					id, c.prepared, c.committed, c.done, c.early, c.undone)
 			}
 		}
 		s.mu.Unlock()

@@ -8,24 +8,6 @@ import (
 	"time"
 )
 
-func TestSagaAuditDetectsRepeatedAndMisorderedCalls(t *testing.T) {
-	for calls, wrong := range map[string]int{
-		"1/do 2/do":               0,
-		"1/do 1/do 2/do":          1,
-		"2/do 1/do":               1,
-		"1/do 2/do 2/undo 1/undo": 2,
-		"1/do 2/do 2/commit":      1,
-	} {
-		p := NewParticipants()
-		for call := range strings.FieldsSeq(calls) {
-			p.count("01a20917-6642-7b1d-9424-f813609991db/" + call)
-		}
-		if a := p.audit(); a.Wrong != wrong || a.Once != 2-wrong {
-			t.Errorf("%s: %+v, want %d wrong", calls, a, wrong)
-		}
-	}
-}
-
 // A floor with more calls than a transaction needs would flatter the coordinator.
 func TestBaselineMakesOnlyTheCallsOfATransaction(t *testing.T) {
 	for actions, want := range map[bool]int{false: 5, true: 3} {

@@ -2,7 +2,6 @@ package bench
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -13,8 +12,8 @@ import (
 // Scaling is the result of RunScaling: the same workload with increasing numbers of nodes, shards,
 // services and open transactions.
 type Scaling struct {
-	NodeCPU float64       `json:"node_cpu,omitempty"` // each node's quota, in cores
-	Rows    []*ScalingRow `json:"rows"`
+	ScaleOut []*Costs      `json:"scale_out,omitempty"`
+	Rows     []*ScalingRow `json:"rows"`
 }
 
 // ScalingRow is one run.
@@ -26,11 +25,6 @@ type ScalingRow struct {
 const (
 	fewClients  = 4
 	manyClients = 64
-
-	// The load of the scale-out tables: transfers between random pairs of services, or from one table to a random service.
-	// The clients grow with the nodes. Otherwise a larger cluster would be less busy, and share fewer appends.
-	clientsPerNode   = 128
-	scaleOutServices = 32
 )
 
 // scalingRun is one row of a table. set overrides the settings that all runs share.
@@ -47,19 +41,6 @@ func scalingRuns() (tables []string, runs map[string][]scalingRun) {
 		}
 		runs[table] = append(runs[table], scalingRun{name, set})
 	}
-	scaleOut := func(table string, nodes, shards int, tableDepth uint32) {
-		add(fmt.Sprintf("scale-out: %d Go clients for each node, %s", clientsPerNode, table), fmt.Sprintf("%d nodes, %d shards", nodes, shards),
-			func(c *Config) {
-				c.Nodes, c.Shards, c.Concurrency, c.Spread, c.TableDepth = nodes, shards, nodes*clientsPerNode, scaleOutServices, tableDepth
-			})
-	}
-	pairs := fmt.Sprintf("%d participants", scaleOutServices)
-	scaleOut(pairs, 3, 1, 0)
-	for _, nodes := range []int{3, 6, 12} {
-		scaleOut(pairs, nodes, nodes, 0)
-		scaleOut("one table, split by row", nodes, nodes, 2)
-	}
-	scaleOut("one table, not split", 12, 12, 1)
 	for _, nodes := range []int{1, 3} {
 		for _, clients := range []int{fewClients, manyClients} {
 			table := fmt.Sprintf("shards: %d nodes, %d clients", nodes, clients)
@@ -82,13 +63,24 @@ func scalingRuns() (tables []string, runs map[string][]scalingRun) {
 }
 
 // RunScaling measures how the cost of a transaction grows with the number of nodes, shards, services and
-// open transactions. Each run takes a few seconds. It produces the tables whose name contains only. On error
+// open transactions. It produces the tables whose name contains only. On error
 // it also returns the results so far.
-func RunScaling(ctx context.Context, binary, dir, only string, nodeCPU float64, progress io.Writer) (*Scaling, error) {
-	s := &Scaling{NodeCPU: nodeCPU}
+func RunScaling(ctx context.Context, binary, dir, only string, progress io.Writer) (*Scaling, error) {
+	s := &Scaling{}
 	tables, runs := scalingRuns()
-	if !slices.ContainsFunc(tables, func(table string) bool { return strings.Contains(table, only) }) {
-		return s, fmt.Errorf("no table matches %q: the tables are %q", only, tables)
+	all := append([]string{scaleOutTable}, tables...)
+	if !slices.ContainsFunc(all, func(table string) bool { return strings.Contains(table, only) }) {
+		return s, fmt.Errorf("no table matches %q: the tables are %q", only, all)
+	}
+	if strings.Contains(scaleOutTable, only) {
+		for _, nodes := range []int{3, 6, 12} {
+			fmt.Fprintf(progress, "%s: %d nodes\n", scaleOutTable, nodes)
+			costs, err := countCosts(ctx, binary, dir, nodes)
+			if err != nil {
+				return s, fmt.Errorf("%s: %d nodes: %w", scaleOutTable, nodes, err)
+			}
+			s.ScaleOut = append(s.ScaleOut, costs)
+		}
 	}
 	for _, table := range tables {
 		if !strings.Contains(table, only) {
@@ -108,16 +100,8 @@ func RunScaling(ctx context.Context, binary, dir, only string, nodeCPU float64, 
 				NoFloor:     true,
 			}
 			r.set(&cfg)
-			if nodeCPU > 0 { // a round must be much longer than a transaction, which can take a second at a throttled node
-				cfg.NodeCPU, cfg.Duration, cfg.Warmup = nodeCPU, 2*cfg.Duration, 2*cfg.Warmup
-			}
 			fmt.Fprintf(progress, "%s: %s\n", table, r.name)
 			report, err := Run(ctx, cfg, io.Discard)
-			if errors.Is(err, errAudit) && cfg.Nodes > 1 && ctx.Err() == nil {
-				// Retry once: a leader change during the run repeats prepares, which fails the audit.
-				fmt.Fprintf(progress, "%s: %s: retrying: %v\n", table, r.name, err)
-				report, err = Run(ctx, cfg, io.Discard)
-			}
 			if err != nil {
 				return s, fmt.Errorf("%s: %s: %w", table, r.name, err)
 			}
@@ -130,8 +114,11 @@ func RunScaling(ctx context.Context, binary, dir, only string, nodeCPU float64, 
 // Print writes the tables in human-readable form. The columns marked x are relative to the table's first row,
 // and gain to the previous row.
 func (s *Scaling) Print(w io.Writer) {
-	if s.NodeCPU > 0 {
-		fmt.Fprintf(w, "\neach node is limited to %v cores\n", s.NodeCPU)
+	if len(s.ScaleOut) > 0 {
+		printCosts(w, s.ScaleOut)
+	}
+	if len(s.Rows) == 0 {
+		return
 	}
 	var table string
 	var first, previous *Report

@@ -43,7 +43,7 @@ func shapeOf(branches int, actions bool) shape {
 	if actions { // an append before the first action, and one after each
 		return shape{1 + branches, 1 + branches, 1 + branches, "actions", "done exactly once and in order"}
 	}
-	return shape{1 + 2*branches, 3, 2, "participants", "prepared and committed exactly once"}
+	return shape{1 + 2*branches, 3, 2, "participants", "committed exactly once"}
 }
 
 // floor is one measurement of the baseline: the minimum work that a transaction needs.

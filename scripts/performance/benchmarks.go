@@ -143,17 +143,6 @@ var sections = []section{
 			failover,
 			[]row{{"Failover, 1 shard", completion, gap, "no failure"}, {"Failover, 6 shards", completion, gap, "no failure"}},
 		},
-		{
-			"scale-out", assentBench("--scaling --tables scale-out --node-cpu 0.125"), fromJSON(scaleOut),
-			[]row{
-				{"3 shards, 3 nodes, CPU quota", decision, rate, "1 shard"},
-				{"6 nodes, CPU quota", decision, rate, "3 nodes"},
-				{"12 nodes, CPU quota", decision, rate, "6 nodes"},
-				{"One table, 6 nodes, CPU quota", decision, rate, "3 nodes"},
-				{"One table, 12 nodes, CPU quota", decision, rate, "6 nodes"},
-				{"One table, 12 nodes, CPU quota", decision, rate, "table in one shard"},
-			},
-		},
 	}},
 }
 

@@ -112,21 +112,6 @@ func batching(r *experiments.Batching) (figures []figure) {
 	return figures
 }
 
-// scaleOut compares each run with the previous run of its table, which had fewer shards. The last run keeps the table in
-// one shard, and is the baseline of the run before it.
-func scaleOut(r *bench.Scaling) (figures []figure) {
-	for i := 1; i < len(r.Rows); i++ {
-		previous, row := r.Rows[i-1], r.Rows[i]
-		switch {
-		case row.Table == previous.Table:
-			figures = append(figures, figure{row.Report.TxnPerSecond, previous.Report.TxnPerSecond})
-		case row.Report.TableDepth == 1:
-			figures = append(figures, figure{previous.Report.TxnPerSecond, row.Report.TxnPerSecond})
-		}
-	}
-	return figures
-}
-
 var (
 	gapAfter  = regexp.MustCompile(`after the kill: p50 (\S+),`)
 	gapBefore = regexp.MustCompile(`before the kill: p50 (\S+),`)

@@ -119,7 +119,7 @@ func TestBenchOffersMoreThanTheBottleneckCommits(t *testing.T) {
 }
 
 func TestBenchRejectsInvalidQuota(t *testing.T) {
-	for _, flags := range []string{"--node-cpu=0.2", "--scaling --node-cpu=-1", "--scaling --node-cpu=0.001", "--scaling --node-cpu=NaN", "--scaling --node-cpu=1e9"} {
+	for _, flags := range []string{"--node-cpu=0.2", "--scaling --node-cpu=0.2", "--rate=1x --node-cpu=-1", "--rate=1x --node-cpu=0.001", "--rate=1x --node-cpu=NaN", "--rate=1x --node-cpu=1e9"} {
 		out, err := exec.CommandContext(t.Context(), must(t, released), strings.Fields("bench "+flags)...).CombinedOutput()
 		if err == nil || !strings.Contains(string(out), "--node-cpu") {
 			t.Errorf("%s: got %v: %s, want an error that names --node-cpu", flags, err, out)

@@ -178,6 +178,27 @@ func (c *Cluster) AwaitLeader(ctx context.Context, shard uint32, but *Process) (
 	}
 }
 
+// Appends returns the number of entries that all shards have applied, and the sum of the shards' Raft terms. It does
+// not read the metrics, because a scrape makes the nodes call each other.
+func (c *Cluster) Appends(ctx context.Context) (entries, terms uint64, err error) {
+	latest := map[uint32]rest.ShardHealth{}
+	for _, n := range c.Nodes {
+		h, err := n.Health(ctx)
+		if err != nil {
+			return 0, 0, fmt.Errorf("%s: %w", n.Name, err)
+		}
+		for _, s := range h.Shards {
+			if s.Applied > latest[s.Shard].Applied {
+				latest[s.Shard] = s
+			}
+		}
+	}
+	for _, s := range latest {
+		entries, terms = entries+s.Applied, terms+s.Term
+	}
+	return entries, terms, nil
+}
+
 // Converged waits until every node has applied the same entries of every shard.
 func (c *Cluster) Converged(ctx context.Context) error {
 	for {

@@ -25,6 +25,7 @@ type Links struct {
 	links        map[[2]string]Link
 	ports        map[string]*proxyPort // by node
 	conns        map[*proxiedConn]struct{}
+	sent         map[string]int64 // bytes, by sending node
 	closed       bool
 	tlsConfigFor func(node string) (*tls.Config, error) // nil if the nodes do not use TLS
 	wg           sync.WaitGroup
@@ -61,6 +62,7 @@ func NewLinks() *Links {
 		links:   map[[2]string]Link{},
 		ports:   map[string]*proxyPort{},
 		conns:   map[*proxiedConn]struct{}{},
+		sent:    map[string]int64{},
 	}
 }
 
@@ -156,6 +158,13 @@ func (l *Links) Set(from, to string, link Link) {
 	defer l.mu.Unlock()
 	l.links[[2]string{from, to}] = link
 	l.wakeLocked()
+}
+
+// SentBytes returns how much a node has sent to the other nodes, without the headers of TCP and TLS.
+func (l *Links) SentBytes(node string) int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.sent[node]
 }
 
 // Heal removes all faults.
@@ -259,6 +268,9 @@ func (l *Links) copy(p *proxiedConn, into io.Writer, out io.Reader, from, to str
 	for {
 		n, err := out.Read(buffer)
 		if n > 0 {
+			l.mu.Lock()
+			l.sent[from] += int64(n)
+			l.mu.Unlock()
 			if !l.awaitForward(p, from, to) {
 				return
 			}
