@@ -43,6 +43,10 @@ var (
 //
 // A diagnosis calls every node, and a scrape must not wait for one that hangs. So a scrape reports the previous
 // diagnosis, and at most starts the next one in the background. A node that is not scraped does no work.
+//
+// Each scraped node reads every shard for itself, so a leader's work grows with the number of scraped nodes. Sharing
+// one reading would need a cache that lasts a whole scrape interval, because the nodes are scraped at different times.
+// Every alert would then be that much later.
 type Collector struct {
 	source Source
 	ctx    context.Context //nolint:containedctx // ends a diagnosis at Close
