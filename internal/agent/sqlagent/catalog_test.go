@@ -81,7 +81,7 @@ func newTestCatalog(t *testing.T, text string, allowSQL bool) *testCatalog {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.inspector.WritingRoutines = func(context.Context) ([]string, error) { return c.writing, nil }
+	c.inspector.Routines = func(context.Context) (volatile, stable []string, err error) { return c.writing, nil, nil }
 	// After a start, open transactions may have the locks of a file that the agent has never seen.
 	c.isPending = true
 	c.expect(`{"op":"same"}`, "retry")
@@ -142,6 +142,7 @@ func TestPayloadsResolveToDeclaredStatements(t *testing.T) {
 	const text = `
 operations:
   pay:
+    writes: false
     params: &params {id: integer, amount: number, ref: uuid, note: json, tags: "string[]"}
     locks: ["account/{id}", {key: rates, mode: shared}]
     statements:

@@ -31,7 +31,7 @@
 //   - Expired holds are returned in the background (holds_expiry.go, holds_pass.go, holds_return.go).
 //   - Holds are moved after a migration (holds_migrations.go, holds_move.go).
 //   - A file's statements are checked without being run: when it is loaded, later again, and for --check (check.go, privileges.go).
-//     The checks also find the functions that may write (routines.go), and the numbers that may be rounded (rounding.go).
+//     The checks also find what may write (verbs.go, routines.go), and the numbers that may be rounded (rounding.go).
 //   - --check runs the examples, and rolls them back (example.go).
 //
 // settings.go, pools.go, spares.go and metrics.go concern the connection pool.

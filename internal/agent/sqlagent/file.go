@@ -34,6 +34,7 @@ type template struct {
 	writes      bool                                               // the file says so, or a statement shows it
 
 	calls   []string               // see calledNames; nil if the file or a statement settles whether the operation writes
+	verb    string                 // see doubtfulVerb; empty in those cases too
 	routine atomic.Pointer[string] // see writingRoutine
 
 	// A mistake that could lose data disables the operation; see whyUnsafe.

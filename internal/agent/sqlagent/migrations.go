@@ -76,6 +76,7 @@ func (c *Catalog) rederive(ctx context.Context) (conclusive bool) {
 	changed, err := c.inspector.findRoutines(ctx, base.current)
 	c.routineFailures.Report(c.log, err, "an operation's functions could not be checked; will retry", "file", c.path)
 	c.redeclares.CompareAndSwap(false, changed)
+	c.inspector.refreshNumericText(ctx, base.current)
 	if rescaled := c.logRounding(base.current); c.markMisfits(base.current, file, problems) || rescaled {
 		c.requestSweep(ctx)
 	}

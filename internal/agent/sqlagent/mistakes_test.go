@@ -38,6 +38,7 @@ func TestForgottenPartsAreWarnedAbout(t *testing.T) {
 		{`locks: [{key: k, mode: shared}], reserve: [{sql: SELECT balance(1)}]`, "", false},
 		{`locks: [{key: k, mode: update}], reserve: [{sql: SELECT balance(1)}]`, "", false},
 		{`locks: [{key: k, mode: update}], statements: [{sql: SELECT n FROM t FOR UPDATE NOWAIT}]`, "", false},
+		{`locks: [{key: k, mode: update}], reserve: [{sql: SET LOCAL jit = off}, {sql: CALL balance(1)}]`, "", false},
 		{`locks: [{key: k, mode: update}], statements: [{sql: UPDATE t SET n = 1}]`, "writes under the mode update", true},
 		{`locks: [{key: k, mode: update}], confirm: [{sql: UPDATE t SET n = 1}]`, "writes under the mode update", true},
 		{`locks: [{key: k, mode: update}, t], statements: [{sql: UPDATE t SET n = 1}]`, "", false},

@@ -63,7 +63,7 @@ func (p *parser) warnAboutSettings(t *template, operation string) {
 
 // onlySets reports whether a statement calls set_config and does not write, so that it can be repeated for its settings.
 func (s templateStatement) onlySets() bool {
-	return len(s.settings) > 0 && !writingClause.Match(PostgreSQL.code(s.SQL))
+	return len(s.settings) > 0 && !PostgreSQL.showsWrite(s.SQL)
 }
 
 // settingSteps restores the settings that the earlier operations of a branch have made in one phase.

@@ -12,7 +12,17 @@ import (
 // 100.01. A statement does not show which columns a number reaches, because a trigger or a function may store the number
 // anywhere. So an operation that writes is disabled unless each of its numbers has a scale.
 
-const scaleAdvice = "declare its decimal places, as in {type: number, scale: 2}, or allow any double with scale: 400"
+func (p *param) scaleAdvice() string {
+	kind := "number"
+	if p.List {
+		kind = `"number[]"`
+	}
+	advice := "declare its decimal places, as in {type: " + kind + ", scale: 2}, or allow any double with scale: 400"
+	if p.Name == "string" {
+		advice += "; if it is no amount and may be NaN, cast its placeholder to text first"
+	}
+	return advice
+}
 
 var errUndescribed = fmt.Errorf("%w: the agent is checking the types of the operation's placeholders", participant.ErrOverloaded)
 
@@ -29,9 +39,11 @@ func (t *template) roundingProblems(name string) (problems []string) {
 		} else if !p.lacksScale || !t.binds(p.name) {
 			continue
 		}
-		problem := fmt.Sprintf("line %d: parameter %.64q of %s %s, so a write may round it: %s", p.line, p.name, name, flaw, scaleAdvice)
+		problem := fmt.Sprintf("line %d: parameter %.64q of %s %s, so a write may round it: %s", p.line, p.name, name, flaw, p.scaleAdvice())
 		if routine := t.writingRoutine(); routine != "" {
 			problem += fmt.Sprintf("; if the function %s only reads, add writes: false", routine)
+		} else if t.verb != "" {
+			problem += fmt.Sprintf("; if its %.32s only reads, add writes: false", t.verb)
 		}
 		problems = append(problems, problem)
 	}
@@ -47,17 +59,20 @@ func (t *template) bindsText(s templateStatement) bool {
 	return slices.ContainsFunc(s.Params, t.isText)
 }
 
-// mustDescribe reports whether findNumericText has yet to look at an operation. The parameters of a declared change already
-// have the types of their columns.
-func (in Inspector) mustDescribe(t *template) bool {
-	return in.NumericPlaceholders != nil && t.numeric.Load() == nil && !t.isDerived() && slices.ContainsFunc(t.allStatements, t.bindsText)
+// mustDescribe reports whether findNumericText has yet to look at an operation.
+func (in Inspector) mustDescribe(t *template) bool { return t.numeric.Load() == nil && in.describes(t) }
+
+// describes reports whether an operation has placeholders to look at. The parameters of a declared change already have the
+// types of their columns.
+func (in Inspector) describes(t *template) bool {
+	return in.NumericPlaceholders != nil && !t.isDerived() && slices.ContainsFunc(t.allStatements, t.bindsText)
 }
 
 // findNumericText sets t.numeric. The server must have accepted the operation's statements.
 func (in Inspector) findNumericText(ctx context.Context, t *template) error {
 	var found []string
 	for _, s := range t.allStatements {
-		if !in.mustDescribe(t) || !t.bindsText(s) {
+		if !in.describes(t) || !t.bindsText(s) {
 			continue
 		}
 		numeric, err := in.NumericPlaceholders(ctx, s.SQL)
@@ -70,8 +85,20 @@ func (in Inspector) findNumericText(ctx context.Context, t *template) error {
 			}
 		}
 	}
-	t.numeric.CompareAndSwap(nil, &found)
+	t.numeric.Store(&found)
 	return nil
+}
+
+// refreshNumericText repeats findNumericText, because a migration may turn a text column into a numeric one. An operation
+// that cannot be described now keeps its last result.
+func (in Inspector) refreshNumericText(ctx context.Context, file operationsFile) {
+	ctx, cancel := context.WithTimeout(ctx, minDeriveInterval) // a locked table must not delay the derived operations for long
+	defer cancel()
+	for _, t := range file { // the random order gives each operation its turn before the timeout
+		if t.mayWrite() && t.numeric.Load() != nil {
+			_ = in.findNumericText(ctx, t) // a call of the operation reports the same error
+		}
+	}
 }
 
 // logRounding logs each operation that roundingProblems has disabled or enabled since the last call, and reports whether

@@ -32,7 +32,7 @@ func TestWrittenTextWaitsForItsPlaceholder(t *testing.T) {
 	c := newTestCatalog(t, `operations:
   pay: {params: {s: string, n: integer}, statements: [{sql: UPDATE t SET amount = $1, args: [s, n]}]}
   note: {params: {s: string, n: integer}, statements: [{sql: UPDATE t SET amount = $1, args: [n, s]}]}
-  find: {params: {s: string}, statements: [{sql: FIND, args: [s]}]}
+  find: {params: {s: string}, statements: [{sql: SELECT, args: [s]}]}
   clear: {statements: [{sql: DELETE t}]}`, false)
 	const pay, note, find = `{"op":"pay","s":"0.005","n":1}`, `{"op":"note","s":"x","n":1}`, `{"op":"find","s":"0.005"}`
 	failure := ErrUnchecked
@@ -40,14 +40,14 @@ func TestWrittenTextWaitsForItsPlaceholder(t *testing.T) {
 	remaining := maps.Clone(c.versions.Load().current)
 	c.checkRemaining(t.Context(), remaining)
 	c.expect(pay, "retry")
-	c.expect(find, "FIND")
+	c.expect(find, "SELECT")
 	c.expect(`{"op":"clear"}`, "DELETE")
 
 	failure = nil
 	c.checkRemaining(t.Context(), remaining)
 	c.expect(pay, `no: pay is disabled: line 2: parameter "s" of pay is a string, but the database reads it as a number`)
 	c.expect(note, "UPDATE")
-	c.expect(find, "FIND")
+	c.expect(find, "SELECT")
 
 	sweeps := 0
 	c.requestSweep = func(context.Context) { sweeps++ }
@@ -55,4 +55,15 @@ func TestWrittenTextWaitsForItsPlaceholder(t *testing.T) {
 	if c.rederive(t.Context()); sweeps != 1 {
 		t.Errorf("%d sweeps, want one that reports the disabled operation", sweeps)
 	}
+
+	// A migration swaps the types of the two placeholders. A check that fails changes nothing.
+	c.inspector.NumericPlaceholders = func(context.Context, string) ([]int, error) { return []int{1}, failure }
+	failure = ErrUnchecked
+	c.rederive(t.Context())
+	c.expect(pay, "no: pay is disabled")
+	c.expect(note, "UPDATE")
+	failure = nil
+	c.rederive(t.Context())
+	c.expect(pay, "UPDATE")
+	c.expect(note, "no: note is disabled")
 }

@@ -13,6 +13,9 @@ import (
 // A query such as SELECT pay($1) may write. Only the database can tell that call from one of a built-in or stable function.
 // The agent looks the names up before it registers a file, and again periodically, because a migration may replace a function.
 // It ignores schemas, overloads and letter case, so that a doubtful call counts as a write.
+//
+// Even a stable function writes if it calls a volatile one. Its declaration is trusted only if the operation's keys also
+// say that the operation reads.
 
 // calledNames returns, in lower case, the names that precede a parenthesis. Many are keywords or built-in functions.
 func (d Dialect) calledNames(statements []templateStatement) (names []string) {
@@ -43,23 +46,29 @@ func (in Inspector) findRoutines(ctx context.Context, file operationsFile) (chan
 	}
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	names, err := in.WritingRoutines(ctx)
+	volatile, stable, err := in.Routines(ctx)
 	if err != nil {
 		return false, fmt.Errorf("look up the functions that the operations call: %w: %w", ErrUnchecked, err)
 	}
-	writing := map[string]bool{}
-	for _, name := range names {
-		writing[strings.ToLower(name)] = true
-	}
+	isVolatile, isStable := lowerCaseSet(volatile), lowerCaseSet(stable)
 	for _, t := range callers {
 		routine := ""
-		if i := slices.IndexFunc(t.calls, func(name string) bool { return writing[name] }); i >= 0 {
+		mayWrite := func(name string) bool { return isVolatile[name] || isStable[name] && !t.locksForReading() }
+		if i := slices.IndexFunc(t.calls, mayWrite); i >= 0 {
 			routine = t.calls[i]
 		}
 		changed = changed || routine != t.writingRoutine()
 		t.routine.Store(&routine)
 	}
 	return changed, nil
+}
+
+func lowerCaseSet(names []string) map[string]bool {
+	set := map[string]bool{}
+	for _, name := range names {
+		set[strings.ToLower(name)] = true
+	}
+	return set
 }
 
 // writingRoutine returns the function because of which the operation counts as a write, or "".
@@ -70,7 +79,7 @@ func (t *template) writingRoutine() string {
 	return ""
 }
 
-func (t *template) mayWrite() bool { return t.writes || t.writingRoutine() != "" }
+func (t *template) mayWrite() bool { return t.writes || t.verb != "" || t.writingRoutine() != "" }
 
 // couldPassForRead reports whether the coordinator takes the operation for a read, unless it is declared to write.
 // That applies only to an operation that can run immediately under shared keys.

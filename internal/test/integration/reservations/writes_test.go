@@ -34,19 +34,26 @@ func writtenNumbersNeedAScale(_ *testing.T, d *database) {
 		{"number", "", "SELECT id, abs(pay($1)) FROM account", "0.5", unscaled},
 		{`"number[]"`, "", "DELETE FROM entry WHERE amount " + d.either("= ANY($1)", "IN ($1)"), "[0.5]", unscaled},
 		{"number", "", "SELECT id FROM entry WHERE amount > round($1)", "0.5", ""},
-		{"number", d.either("", "writes: false,"), "SELECT fee($1)", "0.5", ""},
+		{"number", "writes: false,", "SELECT fee($1)", "0.5", ""},
+		{"number", "", "SELECT fee($1)", "0.5", unscaled}, // even a STABLE function may call one that writes
 		{"{type: number, scale: 2}", "", "UPDATE entry SET amount = $1", `"19.99"`, ""},
 		{"{type: number, scale: 400}", "", "UPDATE entry SET level = $1", "5.551115123125783e-17", ""},
 		{"string", "", "UPDATE entry SET note = $1", `"0.005"`, ""},
 		{"string", "", "SELECT id FROM entry WHERE amount > $1", `"0.005"`, ""},
 	}
 	if d.kind == "postgres" { // only PostgreSQL describes placeholders
-		d.exec("CREATE DOMAIN price AS numeric(12, 2)", "CREATE TABLE offer (id int PRIMARY KEY, prices price[])")
+		d.exec("CREATE DOMAIN price AS numeric(12, 2)", "CREATE TABLE offer (id int PRIMARY KEY, prices price[], place point)")
 		operations = append(operations, []operation{
 			{"string", "", "UPDATE entry SET amount = amount + $1", `"0.005"`, numeric},
 			{"string", "", "SELECT pay($1)", `"0.005"`, numeric},
 			{"json", "", "UPDATE entry SET amount = amount + $1", "0.005", numeric},
 			{`"string[]"`, "", "UPDATE offer SET prices = $1", `["0.005"]`, numeric},
+			{"string", "", "UPDATE entry SET amount = $1::float8", `"0.005"`, numeric},
+			{"string", "", "UPDATE entry SET amount = $1::float4", `"0.005"`, numeric},
+			{"string", "", "UPDATE entry SET amount = $1::money", `"0.005"`, numeric},
+			{"string", "", "UPDATE entry SET level = $1::text::float8", `"NaN"`, ""},
+			{"{type: number, scale: 400}", "", "UPDATE entry SET level = $1", `"52.520008"`, ""},
+			{"string", "", "UPDATE offer SET place = $1", `"(52.52,13.405)"`, ""},
 		}...)
 	}
 	file, problems := "operations:\n", []string(nil)
@@ -61,9 +68,12 @@ func writtenNumbersNeedAScale(_ *testing.T, d *database) {
 	in := d.start(file)
 	for i, op := range operations {
 		call := prepare(fmt.Sprintf(`{"op":"op%02d","n":%s}`, i, op.value))
-		if op.problem == "" {
+		switch {
+		case op.problem == "":
 			in.commit(in.vote(call, "yes"))
-		} else {
+		case strings.Contains(op.kind, "[]"):
+			in.vote(call, "no .* is disabled: .*"+op.problem+`.*type: "number\[\]", scale: 2`)
+		default:
 			in.vote(call, "no .* is disabled: .*"+op.problem+".*type: number, scale: 2")
 		}
 	}
