@@ -4,7 +4,9 @@ package local
 
 import (
 	"context"
+	"crypto/sha256"
 	"database/sql"
+	"encoding/hex"
 	"errors"
 	"sync"
 	"testing"
@@ -91,6 +93,65 @@ func (s *system) retryFindsOrder(t *testing.T) {
 	local.Service = "ledger-db"
 	wantError(t, deliver(t, s.Client, local, first), assent.ReasonIdempotencyKeyConflict)
 	s.want(t, second, 0, 0)
+}
+
+// Each delivery has the same key and the same stored id.
+func (s *system) retryWithStoredID(t *testing.T) {
+	deliverAs := func(id string, local assent.LocalTx, key string, operations ...assent.Operation) error {
+		local.IdleTimeout = 10 * time.Minute
+		submission := assent.Submission{ID: id, IdempotencyKey: &key, Timeout: local.IdleTimeout, Operations: operations}
+		return s.Client.RunLocal(t.Context(), local, submission, func(context.Context) error { return nil })
+	}
+	local, order := s.order(t)
+	id := idForKey(order)
+	testkit.NoError(t, deliverAs(id, local, order, payment(order).Operations...))
+	local, note := s.order(t)
+	testkit.NoError(t, deliverAs(id, local, order))
+	s.want(t, order, 1, 1)
+	s.want(t, note, 1, 0)
+
+	// An abort frees the key, but not the id.
+	local, order = s.order(t)
+	id = idForKey(order)
+	local.BeforeCommit = func(context.Context, *assent.Transaction) error { return errBroken }
+	wantError(t, deliverAs(id, local, order, payment(order).Operations...), errBroken.Error())
+	local, note = s.order(t)
+	wantError(t, deliverAs(id, local, order), assent.ReasonIDConflict)
+	s.want(t, note, 0, 0)
+
+	// A conflict does not let a call repeat the writes of one without operations.
+	local, _ = s.order(t)
+	other := idForKey(order)
+	testkit.NoError(t, deliverAs(other, local, order))
+	for _, id := range []string{id, other, ""} {
+		local, duplicate := s.order(t)
+		local.Locks = []assent.Lock{{Key: "another"}}
+		if err := deliverAs(id, local, order); err == nil {
+			t.Errorf("the duplicate with the id %q has committed", id)
+		}
+		s.want(t, duplicate, 0, 0)
+	}
+}
+
+// idForKey returns a new id that names the shard of an idempotency key.
+func idForKey(key string) string {
+	id, hash := assent.NewID(), sha256.Sum256([]byte(key))
+	return id[:15] + hex.EncodeToString(hash[:])[:3] + id[18:]
+}
+
+func (s *system) readOnlyWithKey(t *testing.T) {
+	db, key := s.open(t, "app", "shop"), assent.NewID()
+	for range 2 {
+		tx, err := db.BeginTx(t.Context(), &sql.TxOptions{ReadOnly: true})
+		testkit.NoError(t, err)
+		testkit.NoError(t, deliver(t, s.Client, assent.Local("shop-db", tx), key))
+	}
+
+	// A transaction may write before it becomes read-only.
+	local, order := s.order(t)
+	testkit.NoError(t, local.Exec(t.Context(), "SET TRANSACTION READ ONLY"))
+	wantError(t, deliver(t, s.Client, local, key), "25006")
+	s.want(t, order, 0, 0)
 }
 
 // A delivery without operations meets an open one with a payment, which then aborts.
