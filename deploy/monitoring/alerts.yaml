@@ -344,7 +344,7 @@ groups:
         keep_firing_for: 2m
         labels: {severity: info, finding: fields_dropped}
         annotations:
-          summary: "{{ $labels.service }} takes messages without some of their fields"
+          summary: "{{ $labels.service }} drops or rounds fields of its messages"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentfieldsdropped
 
       - alert: AssentHazardOpen

@@ -177,7 +177,7 @@ func TestEventWithExtraFieldsStopsCostingCalls(t *testing.T) {
 	}
 	b.await("true", func() any {
 		_, status := b.send("GET /v1/findings", "")
-		return strings.Contains(status, `"fields_dropped"`) && strings.Contains(status, "mail does not know x")
+		return strings.Contains(status, `"fields_dropped"`) && strings.Contains(status, "mail has dropped or rounded x")
 	})
 
 	b.deploy("newest", "abx")

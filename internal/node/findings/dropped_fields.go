@@ -7,7 +7,8 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// fieldsDropped reports the services that have taken messages without some of their fields.
+// fieldsDropped reports the services that have dropped fields of messages. The TypeScript SDK reports a rounded number
+// in the same way, so each text must hold for both causes.
 func (s *Snapshot) fieldsDropped() (all []Finding) {
 	byService := map[string][]wire.DroppedFields{}
 	for i := range s.Vitals {
@@ -23,9 +24,9 @@ func (s *Snapshot) fieldsDropped() (all []Finding) {
 		slices.Sort(actions)
 		latest := slices.MaxFunc(byService[service], func(a, b wire.DroppedFields) int { return a.At.Compare(b.At) })
 		all = append(all, Finding{
-			Kind: FieldsDropped, Severity: Notice, Subject: service, LastError: latest.Action + " does not know " + latest.Fields,
-			Cause:       service + " has taken messages with fields that it does not know",
-			Affected:    []Affected{{Text: "Messages for " + joinNames(slices.Compact(actions)) + " ran without those fields."}},
+			Kind: FieldsDropped, Severity: Notice, Subject: service, LastError: latest.Action + " has dropped or rounded " + latest.Fields,
+			Cause:       service + " has taken messages with fields that it does not know, or with numbers that it rounds",
+			Affected:    []Affected{{Text: "Messages for " + joinNames(slices.Compact(actions)) + " ran with those fields dropped or rounded."}},
 			NotAffected: "The messages were delivered. Operations and actions with an undo refuse such fields.",
 			Outlook:     "This clears an hour after the last such message.",
 			Remedies: []Remedy{

@@ -401,7 +401,7 @@ var cases = []struct {
 	{"pools exceed the server's limit", "notice pools_oversized a", "max_connections to 140,", func(w *world) {
 		w.vitals[0].OversizedPools = []wire.ServerPools{{Services: []string{"a", "b"}, Pools: 4, Connections: 128, Limit: 100}}
 	}},
-	{"a message has lost a field", "notice fields_dropped a", "Messages for mail ran without", func(w *world) {
+	{"a message has lost a field", "notice fields_dropped a", "Messages for mail ran with those fields dropped or rounded", func(w *world) {
 		w.vitals[0].DroppedFields = []wire.DroppedFields{{Service: "a", Action: "mail", Fields: "discount"}}
 	}},
 	{"a follower has two obstacles", "warning node_cannot_call n2", "could not call a and b after a failover", func(w *world) {

@@ -165,8 +165,8 @@ var kinds = map[Kind]kindRow{
 	},
 	FieldsDropped: {
 		alert: "AssentFieldsDropped", scope: aService, badge: "Fields dropped", delays: delays{Notice: time.Minute},
-		summary: "%s takes messages without some of their fields",
-		symptom: "A service has taken a message with a field that its handler does not know.",
+		summary: "%s drops or rounds fields of its messages",
+		symptom: "A service has dropped a message's unknown field, or rounded its number.",
 	},
 	Hazard: {
 		alert: "AssentHazardOpen", scope: aService, badge: "Hazard", merged: true,
