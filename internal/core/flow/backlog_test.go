@@ -130,12 +130,11 @@ func TestLatencyOfAServiceIsNoQueue(t *testing.T) {
 
 // A new leader's first calls may all fail, and the queue of a slow service is never short again.
 func TestLatencyAfterAnOutageIsNoQueue(t *testing.T) {
-	l := newLine(shortBacklog + 1)
+	l := newLine(shortBacklog + 80)
 	for i := range shortBacklog {
 		l.places[i].Leave()
 	}
 	l.places = l.places[shortBacklog:]
-	l.enter(79)
 	l.nowUs += 8 * second
 	for range 80 {
 		l.places[0].Served(l.nowUs, 8*second)

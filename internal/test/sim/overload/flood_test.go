@@ -209,16 +209,31 @@ func TestLongCallsDoNotBlockAWindow(t *testing.T) {
 	})
 }
 
-// The service has a queue, and then becomes so slow that every call times out. It still works on those calls.
-func TestFloodedServiceRecoversFromASlowdown(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1)
-		cards := w.register("cards", &service{workers: 4, work: 700 * ms})
-		sagas := w.offer(submits(saga("cards")), phase{10, 20.0 / 7}, phase{40, 120.0 / 7}, phase{70, 20.0 / 7})
-		time.Sleep(25 * time.Second)
-		cards.change(func() { cards.work *= 8 })
-		time.Sleep(25 * time.Second)
-		cards.change(func() { cards.work /= 8 })
-		wantNoFailures(t, sagas, 80)
-	})
+// The service becomes so slow that its calls time out. It still works on those calls.
+func TestServiceWithAQueueRecoversFromASlowdown(t *testing.T) {
+	for name, c := range map[string]struct {
+		workers  int
+		work     time.Duration
+		load     float64 // relative to the capacity, from second 10 to 50
+		slowFrom time.Duration
+		slowdown int
+	}{
+		"in a flood":     {4, 700 * ms, 3, 25 * time.Second, 8},
+		"before a flood": {8, 300 * ms, 3, 10 * time.Second, 6},
+		"below capacity": {8, 300 * ms, 0.8, 10 * time.Second, 6},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				w := newWorld(t, 1)
+				cards := w.register("cards", &service{workers: c.workers, work: c.work})
+				capacity := float64(c.workers) / c.work.Seconds()
+				sagas := w.offer(submits(saga("cards")), phase{10, capacity / 2}, phase{40, c.load * capacity}, phase{50, capacity / 2})
+				time.Sleep(c.slowFrom)
+				cards.change(func() { cards.work = time.Duration(c.slowdown) * c.work })
+				time.Sleep(25 * time.Second)
+				cards.change(func() { cards.work = c.work })
+				wantNoFailures(t, sagas, 80)
+			})
+		})
+	}
 }
