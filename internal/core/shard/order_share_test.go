@@ -75,8 +75,8 @@ func TestBlockedOrderKeyLeavesRoomForOthers(t *testing.T) {
 func TestOrderKeyIsChargedForItsWholeTransactions(t *testing.T) {
 	r := newRunTester(t, 0)
 	b := &txn.Begin{Branches: []txn.BeginBranch{
-		{Service: "m", Generation: 1, Ops: [][]byte{{1}}, Action: &txn.Action{Name: "send", Kind: txn.Retriable, Order: "blocked"}},
 		{Service: "n", Generation: 1, Ops: [][]byte{make([]byte, 50_000)}, Action: &txn.Action{Name: "send", Kind: txn.Retriable}},
+		{Service: "m", Generation: 1, Ops: [][]byte{{1}}, Action: &txn.Action{Name: "send", Kind: txn.Retriable, Order: "blocked"}},
 	}}
 	r.submit(b)
 	uses := r.sh.State().OrderKeyUses(txn.AppendBegin(nil, b))

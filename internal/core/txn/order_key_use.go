@@ -25,8 +25,10 @@ func (v *serviceEntry) countOrdered(order string, count, bytes int) {
 // OrderKeyUse is the part of a service's outbox in this shard that has one order key.
 type OrderKeyUse struct {
 	OutboxUse
-	Key    string // without the service's name
-	Memory int64  // the part of State.MemoryAt that waits for the key's messages: whole transactions, with their results
+	Key string // without the service's name
+	// Memory is that of the whole transactions that wait for the key, with their results. A transaction is charged to only
+	// one of its messages, so Memory is at least that of the key's own messages.
+	Memory int64
 }
 
 // OrderKeyUses returns the current use of each order key of an encoded BEGIN or ENLIST. It omits keys without pending
@@ -40,7 +42,8 @@ func (s *State) OrderKeyUses(command []byte) (list []OrderKeyUse) {
 		for key := range strings.SplitSeq(a.Order, OrderSeparator) {
 			if p, pending := v.byOrderKey[key]; pending {
 				use := OutboxUse{Service: service, Actions: p.count, Bytes: p.bytes}
-				list = append(list, OrderKeyUse{use, key, s.memory.byOrderKey[serviceOrderKey{service, key}]})
+				own := int64(p.count*(branchBytes+actionBytes+messageBytes+orderBytes+orderKeyUseBytes) + p.bytes)
+				list = append(list, OrderKeyUse{use, key, max(own, s.memory.byOrderKey[serviceOrderKey{service, key}])})
 			}
 		}
 	})
