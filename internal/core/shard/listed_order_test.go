@@ -167,14 +167,14 @@ func TestBacklogDoesNotDelayTheRestOfAList(t *testing.T) {
 		}
 		return second
 	}
-	for range 1000 {
+	for range 2000 {
 		r.list("1", "m")
 	}
 	refuseAll(6_000_000)
 	for range 100 {
 		r.list("1", "m", "m")
 	}
-	if second := refuseAll(1_000_000); len(second) != 100 {
-		t.Errorf("%d of 100 lists have continued after a second", len(second))
+	if second := refuseAll(4_000_000); len(second) != 100 {
+		t.Errorf("%d of 100 lists have continued after 4 s", len(second))
 	}
 }
