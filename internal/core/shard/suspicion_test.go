@@ -40,6 +40,12 @@ func TestOnlyAVoteClearsASuspectService(t *testing.T) {
 	p.do("submit t5 b; answer t5 0 no; after 250").shows("BEGIN t3")
 }
 
+func TestRollbackThatRecoversStartsOneTest(t *testing.T) {
+	p := busyB(t).do("submit t3 %s; submit t4 %s; answer t8 1 lost; after 2000", hotTransfer, hotTransfer)
+	p.do("answer t8 1 ok; after 250").shows("BEGIN t3")
+	p.do("after 1000").wantWaiting("b", 1)
+}
+
 func TestSuspectServiceVotesBeforeTheOthersPrepare(t *testing.T) {
 	for _, work := range []string{"a b", "a b undoable=c", "a b follows=c"} {
 		t.Run(work, func(t *testing.T) {
