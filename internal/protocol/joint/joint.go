@@ -4,6 +4,8 @@
 //	every other database:  PREPARE TRANSACTION Name ───────────────────────► COMMIT PREPARED
 //	the decider:                                    a mark with Scope, COMMIT
 //
+// On MySQL, the other databases prepare with XA, and their Name has the form of an XID.
+//
 // If the application dies, the Name leads an agent to the decider's mark. The Scope leads the clean-up of that mark back to
 // the databases that may still need it. Both are stored, so nothing here may change its meaning. The rules are in
 // docs/internals/protocol.md, and the statements in sdk/sql.
@@ -72,9 +74,25 @@ func ParseScope(scope string) (prefix string, digests []string, ok bool) {
 // Name is the name of a prepared branch.
 type Name struct {
 	Decider Database
-	ID      string // of the joint commit
+	// DeciderDigest is set only in an XID. It then replaces the service and the identity of Decider.
+	DeciderDigest string
+	ID            string // of the joint commit
 	// Branch is the Digest of the database that has prepared. It makes the name unique on a server with several databases.
 	Branch string
+}
+
+// IsDecidedBy reports whether the decider has the service and the identity of d, in whichever cluster.
+func (n Name) IsDecidedBy(d Database) bool {
+	d.Cluster = n.Decider.Cluster
+	return n.Decider == d || n.DeciderDigest == d.Digest()
+}
+
+// DecidedBy describes the decider for an operator.
+func (n Name) DecidedBy() string {
+	if n.DeciderDigest != "" {
+		return "digest " + n.DeciderDigest
+	}
+	return n.Decider.Service
 }
 
 // String returns the name as PostgreSQL has it. A valid name needs no escaping in a literal.
@@ -90,10 +108,7 @@ func ParseName(gid string) (Name, bool) {
 		return Name{}, false
 	}
 	n := Name{Decider: Database{Cluster: parts[0], Service: parts[3], Identity: parts[4]}, ID: parts[1], Branch: parts[2]}
-	if id, err := txnid.Parse(n.ID); err != nil || id.String() != n.ID {
-		return Name{}, false
-	}
-	if !isHex(n.Decider.Cluster, clusterDigits) || !isHex(n.Branch, digestDigits) ||
+	if !validID(n.ID) || !ValidCluster(n.Decider.Cluster) || !ValidDigest(n.Branch) ||
 		n.Decider.Service == "" || !localcommit.ValidDecider(n.Decider.Service) || !ValidIdentity(n.Decider.Identity) {
 		return Name{}, false
 	}
@@ -103,6 +118,14 @@ func ParseName(gid string) (Name, bool) {
 // ValidIdentity reports whether a decider can have the identity.
 func ValidIdentity(identity string) bool {
 	return len(identity) <= MaxIdentityBytes && localcommit.ValidIdentity(identity)
+}
+
+// ValidCluster reports whether s can be the id of a cluster.
+func ValidCluster(s string) bool { return isHex(s, clusterDigits) }
+
+func validID(s string) bool {
+	id, err := txnid.Parse(s)
+	return err == nil && id.String() == s
 }
 
 func isHex(s string, digits int) bool {
