@@ -3,7 +3,7 @@
 # Lints, builds and tests the SDK. With --boot3, the tests run on Spring Boot 3.5 and the oldest supported libraries.
 # With ASSENT_TEST_MATRIX=whole, plain JDBC and Spring each get both conformance suites in full, the example runs on Boot 3.5, and the
 # differential tables cover Envers and Spring Data Redis, which needs redis-server. ASSENT_TEST_RABBITMQ_URL then names a broker.
-# With --mysql, only own branches are tested, and ASSENT_TEST_DSN is the mysql:// URL of an empty database.
+# With --mysql, only own branches and the JTA manager's XA branches are tested, and ASSENT_TEST_DSN is the mysql:// URL of an empty database.
 set -euo pipefail
 : "${ASSENT_BIN:?the assent binary}" "${ASSENT_TEST_DSN:?a postgres:// URL of a superuser}"
 . "$(dirname "$0")/common.sh"
@@ -85,6 +85,9 @@ conform_own() { # PROGRAM [FRAMEWORK]
 }
 
 if [ "${1:-}" = --mysql ]; then
+  : "${ASSENT_TEST_OTHER_MYSQL_DSN:?the URL of a second, disposable MySQL server}" "${ASSENT_TEST_POSTGRES_DSN:?}" "${ASSENT_TEST_MARIADB_DSN:?}"
+  export ASSENT_TEST_MYSQL_DSN=$ASSENT_TEST_DSN
+  ASSENT_TEST_DSN=$ASSENT_TEST_POSTGRES_DSN check maven package -Dtest=JtaXaIT,JtaRouterIT -Dsurefire.failIfNoSpecifiedTests=false
   check maven package -Dtest=MySqlIT -Dsurefire.failIfNoSpecifiedTests=false
   check conform_own JdbcProgram
   ASSENT_TEST_JDBC_OPTIONS='&allowMultiQueries=true&useLocalSessionState=true' \

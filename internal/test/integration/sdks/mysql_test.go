@@ -9,14 +9,23 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/test/support/mysqltest"
+	"github.com/assent-tx/assent/internal/test/support/pgtest"
 	"github.com/assent-tx/assent/internal/test/support/testkit"
 	"github.com/assent-tx/assent/internal/testbed/localserver"
 )
 
-// TestMySQLJava runs the starter's tests, and the own-branch cases with JDBC, JPA, MyBatis and JdbcTemplate.
+// TestMySQLJava runs the tests of the starter and of the JTA manager's XA branches, and the own-branch cases with JDBC, JPA,
+// MyBatis and JdbcTemplate.
 func TestMySQLJava(t *testing.T) {
-	dsn := emptyDatabase(t, mysqltest.Start(t, mysqltest.Options{}))
-	runScript(t, "java", "test.sh", []string{"ASSENT_BIN=" + binary(t), "ASSENT_TEST_DSN=" + dsn}, "--mysql")
+	env := []string{
+		"ASSENT_BIN=" + binary(t),
+		"ASSENT_TEST_DSN=" + emptyDatabase(t, mysqltest.Start(t, mysqltest.Options{})),
+		"ASSENT_TEST_OTHER_MYSQL_DSN=" + emptyDatabase(t, mysqltest.Start(t, mysqltest.Options{Binlog: true})),
+		"ASSENT_TEST_POSTGRES_DSN=" + pgtest.Start(t).DSN("postgres"),
+	}
+	t.Setenv(mysqltest.InstallationVariable, "") // the system's server is MariaDB
+	env = append(env, "ASSENT_TEST_MARIADB_DSN="+emptyDatabase(t, mysqltest.Start(t, mysqltest.Options{})))
+	runScript(t, "java", "test.sh", env, "--mysql")
 }
 
 const applyOperation = `operations:

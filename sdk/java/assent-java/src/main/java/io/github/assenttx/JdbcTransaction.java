@@ -29,4 +29,25 @@ record JdbcTransaction(Connection connection, boolean autoCommit) implements Loc
       connection.setAutoCommit(autoCommit); // only after a success: it would commit an open transaction
     }
   }
+
+  /** Returns the connection after SQL has ended its transaction. That spares the round trip of a ROLLBACK. */
+  void close() throws SQLException {
+    try (connection) {
+      if (connection.getAutoCommit() != autoCommit) {
+        connection.setAutoCommit(autoCommit);
+      }
+    }
+  }
+
+  /** Closes the session. The rollback then fails, which makes the pool evict the connection. */
+  void discard() throws SQLException {
+    Sql.Reset eviction = () -> end(End.ROLLBACK);
+    try (eviction) {
+      try {
+        connection.abort(Runnable::run);
+      } catch (SQLException | RuntimeException e) { // a pool need not support that
+        Sql.session(connection).close();
+      }
+    }
+  }
 }

@@ -11,48 +11,94 @@ import org.jspecify.annotations.Nullable;
 final class JointDatabase {
   final String service;
   final DataSource source;
+  final Supplier<Assent> assent;
   final JointProbe probe;
+  final Routines routines = new Routines();
   private final JointDatabases all;
   /** Null until the first connection. */
-  private volatile @Nullable Dialect dialect;
+  private volatile @Nullable Kind kind;
+
+  /** The products that a manager accepts. */
+  enum Kind { POSTGRESQL, MYSQL, MARIADB, H2 }
 
   JointDatabase(String service, DataSource source, JointDatabases all, Supplier<Assent> assent) {
     this.service = service;
     this.source = source;
     this.all = all;
+    this.assent = assent;
     this.probe = new JointProbe(this, assent);
   }
 
-  /** Returns the kind of the server, unless it cannot take part. */
-  Dialect dialect(Connection connection) throws SQLException {
-    Dialect known = dialect;
+  /** Returns the kind of the server, unless it cannot take part. The first call connects, and holds no connection afterwards. */
+  Kind kind() throws SQLException {
+    Kind known = kind;
     if (known != null) {
       return known;
     }
-    Dialect found = Dialect.of(connection);
-    if (found == Dialect.POSTGRESQL && !Dialect.isPostgres(connection)) {
-      throw unsupported(service + " is " + connection.getMetaData().getDatabaseProductName() + ", not PostgreSQL, MySQL or MariaDB");
-    }
-    synchronized (all) {
-      JointDatabase other = all.mySql();
-      if (found != Dialect.POSTGRESQL && other != null && other != this) {
-        throw unsupported("only one database may be MySQL or MariaDB, but " + other.service + " and " + service + " are");
+    try (Connection connection = source.getConnection()) {
+      Kind found = kindOf(connection);
+      synchronized (all) {
+        JointDatabase first = decider();
+        if (found == Kind.MARIADB && first != this && first.is(Kind.MARIADB)) {
+          throw unsupported("only one database may be MariaDB, but " + first.service + " and " + service + " are. MariaDB must decide, "
+              + "because it can confirm the commit of a prepared transaction without making it");
+        }
+        kind = found;
       }
-      dialect = found;
+      return found;
     }
-    return found;
+  }
+
+  private Kind kindOf(Connection connection) throws SQLException {
+    String product = connection.getMetaData().getDatabaseProductName();
+    return switch (Dialect.of(connection)) {
+      case MYSQL -> Kind.MYSQL;
+      case MARIADB -> Kind.MARIADB;
+      case POSTGRESQL -> switch (product) {
+        case "PostgreSQL" -> Kind.POSTGRESQL;
+        case "H2" -> Kind.H2;
+        default -> throw unsupported(service + " is " + product + ", not PostgreSQL, MySQL or MariaDB");
+      };
+    };
   }
 
   private static SQLException unsupported(String problem) {
     return new SQLFeatureNotSupportedException("DATABASE_UNSUPPORTED: " + problem + ": change it through operations instead", "0A000");
   }
 
-  boolean isMySql() {
-    return dialect == Dialect.MYSQL || dialect == Dialect.MARIADB;
+  /** Returns false while the kind is unknown. */
+  boolean is(Kind wanted) {
+    return kind == wanted;
   }
 
-  /** Returns false for the database that decides whenever it has written. */
+  boolean isMySql() {
+    return is(Kind.MYSQL) || is(Kind.MARIADB);
+  }
+
+  /** Returns the database that decides whenever it has written, as far as the kinds are known. */
+  JointDatabase decider() {
+    return all.inOrderOfDeciding().getFirst();
+  }
+
   boolean mayPrepare() {
-    return all.inOrderOfDeciding().getFirst() != this;
+    return decider() != this;
+  }
+
+  boolean usesXa() {
+    return is(Kind.MYSQL) && mayPrepare();
+  }
+
+  /**
+   * Finds out what MySQL must know before its first statement: whether it uses XA, and its XID. That sends something only if the
+   * application has not called {@link JtaManager#probe}.
+   */
+  void learnRole() throws SQLException {
+    if (kind() == Kind.MYSQL) {
+      all.learnKindsOnce();
+      if (usesXa()) {
+        decider().probe.runOnce();
+        probe.runOnce();
+      }
+    }
   }
 }

@@ -1,19 +1,18 @@
 package io.github.assenttx;
 
+import io.github.assenttx.JointDatabase.Kind;
 import io.github.assenttx.JtaManager.ProbeResult;
 import java.lang.System.Logger.Level;
-import java.sql.Connection;
 import java.sql.SQLException;
 import java.sql.SQLFeatureNotSupportedException;
-import java.util.Comparator;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.SequencedMap;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Supplier;
+import java.util.stream.Stream;
 import javax.sql.DataSource;
-import org.jspecify.annotations.Nullable;
 
 /** The databases of a {@link JtaManager}, in the order of its configuration. */
 final class JointDatabases {
@@ -21,6 +20,7 @@ final class JointDatabases {
   static final int MAX_DATABASES = 5;
 
   private final List<JointDatabase> configured;
+  private volatile boolean kindsAsked;
 
   JointDatabases(Map<String, DataSource> sources, Supplier<Assent> assent) {
     configured = sources.entrySet().stream().map(named -> new JointDatabase(named.getKey(), named.getValue(), this, assent)).toList();
@@ -31,25 +31,41 @@ final class JointDatabases {
         .orElseThrow(() -> new IllegalArgumentException("the transaction manager has no database " + service));
   }
 
-  @Nullable JointDatabase mySql() {
-    return configured.stream().filter(JointDatabase::isMySql).findAny().orElse(null);
+  /** MariaDB comes first, because it cannot prepare. MySQL follows, because one of its kind can then do without XA. */
+  List<JointDatabase> inOrderOfDeciding() {
+    return Stream.of(ofKind(Kind.MARIADB), ofKind(Kind.MYSQL), configured.stream()).flatMap(group -> group).distinct().toList();
   }
 
-  /** MySQL and MariaDB come first, because they cannot prepare. */
-  List<JointDatabase> inOrderOfDeciding() {
-    return configured.stream().sorted(Comparator.comparing(database -> !database.isMySql())).toList();
+  private Stream<JointDatabase> ofKind(Kind kind) {
+    return configured.stream().filter(database -> database.is(kind));
   }
 
   /** Probes all databases at once. Their kinds come first, because those determine which databases must be able to prepare. */
   void probe() {
     configured.forEach(JointDatabases::checkKind);
+    kindsAsked = true;
     probed().stream().map(database -> CompletableFuture.runAsync(database.probe::run, Background.WORKERS)).toList()
         .forEach(CompletableFuture::join);
   }
 
+  /** Makes only one attempt, so that a database that is down does not delay every transaction of the others. */
+  void learnKindsOnce() {
+    if (kindsAsked) {
+      return;
+    }
+    for (JointDatabase database : configured) {
+      try {
+        database.kind();
+      } catch (SQLException | RuntimeException e) { // that database's own transactions report it
+        Assent.LOG.log(Level.DEBUG, () -> "cannot use " + database.service + ": " + e);
+      }
+    }
+    kindsAsked = true;
+  }
+
   private static void checkKind(JointDatabase database) {
-    try (Connection connection = database.source.getConnection()) {
-      database.dialect(connection);
+    try {
+      database.kind();
     } catch (SQLFeatureNotSupportedException e) {
       throw new IllegalStateException(e.getMessage(), e);
     } catch (SQLException | RuntimeException e) { // the probe reports it, and the first connection checks the kind
@@ -63,8 +79,10 @@ final class JointDatabases {
     return results;
   }
 
+  /** Returns the databases that can take part in a joint commit. */
   private List<JointDatabase> probed() {
-    return configured.size() > 1 ? configured : List.of();
+    List<JointDatabase> withAgents = configured.stream().filter(database -> !database.is(Kind.H2)).toList();
+    return withAgents.size() > 1 ? withAgents : List.of();
   }
 
   void close() {

@@ -1,5 +1,6 @@
 package io.github.assenttx;
 
+import io.github.assenttx.JointDatabase.Kind;
 import java.sql.Connection;
 import java.sql.SQLException;
 import org.jspecify.annotations.Nullable;
@@ -28,23 +29,23 @@ final class JointIsolation {
   }
 
   /** Returns null if a new branch keeps its session's level. Reading that level costs a round trip, so only a minimum does it. */
-  @Nullable JdbcIsolation choose(Connection connection, boolean postgres) throws SQLException {
+  @Nullable JdbcIsolation choose(Connection connection, Kind kind) throws SQLException {
     if (minimum == null) {
       return exact;
     }
     if (exact != null) {
       return exact.number >= minimum.number ? exact : minimum;
     }
-    if (isAlwaysMet(minimum, postgres)) {
+    if (isAlwaysMet(minimum, kind)) {
       return null;
     }
     int session = connection.getTransactionIsolation();
-    boolean isDefault = !postgres && session == Connection.TRANSACTION_REPEATABLE_READ;
+    boolean isDefault = (kind == Kind.MYSQL || kind == Kind.MARIADB) && session == Connection.TRANSACTION_REPEATABLE_READ;
     return session < minimum.number || replacesDefault && isDefault ? minimum : null;
   }
 
   /** PostgreSQL has nothing weaker than READ COMMITTED. */
-  static boolean isAlwaysMet(JdbcIsolation level, boolean postgres) {
-    return postgres && level.number <= Connection.TRANSACTION_READ_COMMITTED;
+  static boolean isAlwaysMet(JdbcIsolation level, Kind kind) {
+    return kind == Kind.POSTGRESQL && level.number <= Connection.TRANSACTION_READ_COMMITTED;
   }
 }

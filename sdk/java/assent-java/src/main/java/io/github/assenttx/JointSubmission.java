@@ -33,7 +33,7 @@ final class JointSubmission {
 
   /** Submits the operations, and runs their callbacks. */
   void submit(Operations operations, @Nullable Duration deadline, Duration timeLeft) throws SQLException {
-    decider.becomeWriter();
+    decider.allowMark();
     local.limit(deadline, timeLeft);
     ready = local.submitAdded(operations, () -> {});
   }

@@ -6,7 +6,7 @@ import java.time.Duration;
 import org.jspecify.annotations.Nullable;
 
 /**
- * Detects what stored routines on MySQL hide from an own branch. An XA transaction rejects some statements that a plain one accepts. If a
+ * Detects what stored routines on MySQL hide from an XA transaction, which rejects some statements that a plain one accepts. If a
  * routine's handler catches that error, the branch goes on without the routine's writes. The queries are those of internal/sdk/routine.
  */
 final class Routines {
@@ -30,15 +30,20 @@ final class Routines {
 
   private record Result(boolean found, Deadline expiry) {}
 
+  /** Returns what {@link #mayHideErrors} would, or null if that needs a query. */
+  @Nullable Boolean recentResult() {
+    Result result = latest;
+    return result == null || result.expiry.hasPassed() ? null : result.found;
+  }
+
   /** Returns whether the pool's account can see a routine that may catch an error, in any schema. */
   boolean mayHideErrors(Connection connection) throws SQLException {
-    Result result = latest;
-    if (result == null || result.expiry.hasPassed()) {
-      boolean found = !"0".equals(Sql.firstValue(connection, SEARCH));
-      result = new Result(found, Deadline.after(found ? FOUND_LIFETIME : NOT_FOUND_LIFETIME));
-      latest = result;
+    Boolean found = recentResult();
+    if (found == null) {
+      found = !"0".equals(Sql.firstValue(connection, SEARCH));
+      latest = new Result(found, Deadline.after(found ? FOUND_LIFETIME : NOT_FOUND_LIFETIME));
     }
-    return result.found;
+    return found;
   }
 
   /** Returns how many statements the session has tried that an XA transaction rejects. */

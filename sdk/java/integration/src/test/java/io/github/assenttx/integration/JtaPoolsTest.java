@@ -22,6 +22,7 @@ import com.p6spy.engine.spy.appender.Slf4JLogger;
 import com.zaxxer.hikari.HikariDataSource;
 import io.github.assenttx.Assent;
 import java.sql.Connection;
+import java.sql.DriverManager;
 import java.sql.SQLException;
 import java.util.ArrayList;
 import java.util.List;
@@ -40,7 +41,6 @@ import org.apache.ibatis.session.Configuration;
 import org.apache.ibatis.session.ExecutorType;
 import org.apache.ibatis.session.SqlSessionFactory;
 import org.junit.jupiter.api.AfterEach;
-import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Named;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
@@ -90,13 +90,16 @@ class JtaPoolsTest {
     }
   }
 
-  @BeforeAll
-  static void keepP6SpyFromWritingAFile() {
-    System.setProperty("p6spy.config.appender", Slf4JLogger.class.getName());
+  static {
+    System.setProperty("p6spy.config.appender", Slf4JLogger.class.getName()); // or it would write a file
   }
 
   @AfterEach
-  void closeInlinePools() throws Exception {
+  void closePools() throws Exception {
+    closeInlinePools();
+  }
+
+  static void closeInlinePools() throws Exception {
     while (!INLINE.isEmpty()) {
       INLINE.removeLast().close();
     }
@@ -135,7 +138,7 @@ class JtaPoolsTest {
         }),
         Named.of("Tomcat", database -> {
           var pool = new org.apache.tomcat.jdbc.pool.DataSource();
-          pool.setDriverClassName("org.postgresql.Driver");
+          pool.setDriverClassName(assertDoesNotThrow(() -> DriverManager.getDriver(database.jdbcUrl())).getClass().getName());
           pool.setUrl(database.jdbcUrl());
           pool.setInitialSize(1);
           INLINE.add(pool::close);

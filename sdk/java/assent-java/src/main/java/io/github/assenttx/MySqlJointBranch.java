@@ -1,0 +1,89 @@
+package io.github.assenttx;
+
+import java.sql.PreparedStatement;
+import java.sql.SQLException;
+import org.jspecify.annotations.Nullable;
+
+/** A plain transaction on the MySQL or MariaDB that decides. It cannot prepare, because XA must begin before the first statement. */
+final class MySqlJointBranch extends JointBranch implements JointBranch.Deciding {
+  /** A mark needs this savepoint, which a deadlock or an implicit commit removes. */
+  static final String SAVEPOINT = "assent_begun";
+  /**
+   * The guard's errors about the setup. No other error proves a rollback: a driver does not see the COMMIT inside the CALL, so it may
+   * repeat the CALL after a lost response, and report the failure of the repetition.
+   */
+  private static final String WRONG_SETUP = "AS005|" + OTHER_DATABASE;
+
+  /** Whether the server may have rolled back the transaction, and begun another. */
+  private boolean suspect;
+  private boolean decided;
+
+  MySqlJointBranch(JointDatabase database, JdbcTransaction local) {
+    super(database, local);
+  }
+
+  @Override
+  void start(@Nullable JdbcIsolation level) throws SQLException {
+    if (level != null) {
+      Sql.execute(connection, level.statement());
+      Sql.execute(connection, "START TRANSACTION"); // otherwise a branch that touches no table could leave the level to the next one
+    }
+    connection.setSavepoint(SAVEPOINT);
+  }
+
+  /** In an open transaction, the server accepts the driver's call for later transactions, but refuses this statement. */
+  @Override
+  void changeIsolation(int level) throws SQLException {
+    if (level != connection.getTransactionIsolation()) {
+      Sql.execute(connection, JdbcIsolation.of(level).statement());
+    }
+    connection.setTransactionIsolation(level);
+  }
+
+  /** Has {@link #commitAlone} verify the transaction first. Doing so always would cost each lone writer a round trip. */
+  @Override
+  void suspectRollback() {
+    suspect = true;
+  }
+
+  /** The mark has released the savepoint, which a joint mark needs too. */
+  @Override
+  void marked() throws SQLException {
+    connection.setSavepoint(SAVEPOINT);
+  }
+
+  @Override
+  void commitAlone() throws SQLException {
+    try {
+      if (suspect) {
+        Sql.execute(connection, "RELEASE SAVEPOINT " + SAVEPOINT);
+      }
+    } catch (SQLException e) {
+      throw Sql.lacksSavepoint(e) ? Records.endedEarly() : e;
+    }
+    connection.commit();
+  }
+
+  @Override
+  public void decide(String id, JointIdentity self, String scope) throws SQLException {
+    try (PreparedStatement statement = Sql.prepare(connection, "CALL " + self.qualify("assent_v1_decide_joint") + "(?, ?, ?, ?)")) {
+      self.bindDecision(statement, id, scope);
+      statement.execute();
+    }
+    decided = true;
+  }
+
+  @Override
+  public boolean hasRefusedDecision(Throwable failure) {
+    return failure instanceof SQLException e && String.valueOf(e.getSQLState()).matches(WRONG_SETUP);
+  }
+
+  @Override
+  void close(LocalTransaction.End how) throws SQLException {
+    if (decided) {
+      local.close();
+    } else {
+      local.end(how);
+    }
+  }
+}
