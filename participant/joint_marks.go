@@ -22,7 +22,7 @@ func (p *Participant) addJointEvidence(ctx context.Context, r evidence.Request, 
 	}
 	report.UsesJointCommits = p.jointMarks.Used()
 	if r.JointBranches {
-		report.JointBranches, err = p.branches.ListJoint(ctx)
+		err = p.branches.ListJoint(ctx, report)
 	}
 	if err == nil && r.JointMarkBefore != "" {
 		report.JointMark, err = p.branches.JointMarks().NewestBefore(ctx, r.JointMarkBefore)

@@ -56,6 +56,8 @@ type Registration struct {
 	// JointCommits declares that the instance checks joint commits, and recovers their branches. Only Assent's SQL agents
 	// set it.
 	JointCommits bool `json:"joint_commits,omitempty"`
+	// JointXA declares that the instance also recovers the branches that MySQL has prepared. Only Assent's MySQL agent sets it.
+	JointXA bool `json:"joint_xa,omitempty"`
 
 	// Operations declares the service's operations by the "op" of their payloads, so that the coordinator
 	// derives their lock keys.

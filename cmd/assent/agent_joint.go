@@ -21,7 +21,7 @@ func printJoint(std *streams, branches []joint.Branch, outcomes map[joint.Name]p
 	}
 	w := table(std.out, "JOINT COMMIT", "PREPARED FOR", "DECIDED BY", "CLUSTER", "TO DO")
 	for _, b := range branches {
-		row(w, b.ID, b.Age.Round(time.Second).String(), b.Decider.Service, b.Decider.Cluster, string(outcomes[b.Name]))
+		row(w, b.ID, b.Age.Round(time.Second).String(), b.DecidedBy(), b.Decider.Cluster, string(outcomes[b.Name]))
 	}
 	_ = w.Flush() // a failure to print must not stop the command
 }
@@ -68,7 +68,7 @@ func (c *agentRebindCmd) decideJoint(
 		phase, err := a.DecideJoint(ctx, b.Name, chosen)
 		outcomes[b.Name] = phase
 		if c.Force && errors.Is(err, agent.ErrNoRuling) {
-			fmt.Fprintf(std.err, "warning: %s stays prepared: end it with assent agent finish once the agent of %s runs\n", b.ID, b.Decider.Service)
+			fmt.Fprintf(std.err, "warning: %s stays prepared: end it with assent agent finish once the agent of %s runs\n", b.ID, b.DecidedBy())
 		} else if err != nil {
 			objections = append(objections, err)
 		}

@@ -25,12 +25,16 @@ type jointCheck struct {
 	Explanation string
 }
 
-// checkJoint has a node of the name's cluster run the check of a branch.
-func (c *coordinator) checkJoint(ctx context.Context, name joint.Name) (check jointCheck, err error) {
-	body, err := json.Marshal(map[string]string{"decided_by": name.Decider.Service, "identity": name.Decider.Identity})
+// checkJoint has a node of a cluster run the check of a branch. If cluster is empty, any node may respond.
+func (c *coordinator) checkJoint(ctx context.Context, cluster string, name joint.Name) (check jointCheck, err error) {
+	decider := map[string]string{"decided_by": name.Decider.Service, "identity": name.Decider.Identity}
+	if name.DeciderDigest != "" {
+		decider = map[string]string{"decider_digest": name.DeciderDigest, "decider_cluster": name.Decider.Cluster}
+	}
+	body, err := json.Marshal(decider)
 	if err != nil {
 		return check, err
 	}
-	err = c.send(ctx, transaction{name.Decider.Cluster, name.ID}, http.MethodPost, "/v1/transactions/"+name.ID+"/check", body, &check)
+	err = c.send(ctx, transaction{cluster, name.ID}, http.MethodPost, "/v1/transactions/"+name.ID+"/check", body, &check)
 	return check, err
 }

@@ -30,8 +30,7 @@ var ErrNoRuling = errors.New("the check has no result")
 // DecideJoint runs a branch's check, and returns the phase that ends the branch. chosen is the operator's choice, and may be
 // empty. The error wraps ErrNoRuling, or is a *RulingError if the check contradicts the choice.
 func (a *Agent) DecideJoint(ctx context.Context, name joint.Name, chosen participant.Phase) (participant.Phase, error) {
-	name.Decider.Cluster = ""
-	check, err := a.coord.checkJoint(ctx, name)
+	check, err := a.coord.checkJoint(ctx, "", name)
 	if err != nil {
 		return chosen, fmt.Errorf("joint commit %s: %w: %w", name.ID, ErrNoRuling, err)
 	}

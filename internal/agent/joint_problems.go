@@ -44,7 +44,7 @@ func (a *Agent) addJointProblems(l *problem.Listed) {
 		if *causes == nil {
 			*causes = map[string]string{}
 		}
-		(*causes)[b.ID+" (decided by "+b.Decider.Service+")"] = b.Detail
+		(*causes)[b.ID+" (decided by "+b.DecidedBy()+")"] = b.Detail
 	}
 }
 

@@ -32,44 +32,56 @@ const (
 	bindingTimeout = 2 * time.Second
 )
 
+// decider is the part of a name that identifies the deciding database.
+type decider struct {
+	joint.Database
+	digest string
+}
+
 // jointBranches is the state of the recovery. The zero value is ready to use.
 type jointBranches struct {
 	mu     sync.Mutex
 	listed map[joint.Name]joint.Stuck // the last listing; Cause is empty until a round has failed to end the branch
-	busy   map[joint.Database]bool    // the deciders whose round is running
+	busy   map[decider]bool           // the deciders whose round is running
+
+	listedAt time.Time
 }
 
 // update stores a listing. It returns the branches for a round of each decider that has none running, and notes those
 // rounds as running.
-func (j *jointBranches) update(branches []joint.Branch) map[joint.Database][]joint.Name {
+func (j *jointBranches) update(branches []joint.Branch) map[decider][]joint.Name {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	previous := j.listed
-	j.listed = make(map[joint.Name]joint.Stuck, len(branches))
+	previous, elapsed := j.listed, time.Since(j.listedAt)
+	j.listed, j.listedAt = make(map[joint.Name]joint.Stuck, len(branches)), time.Now()
 	for _, b := range branches {
-		state := previous[b.Name]
+		state, seen := previous[b.Name]
+		if seen && b.DeciderDigest != "" { // the age of an XID depends on the application's clock, which may be ahead
+			b.Age = state.Age + elapsed
+		}
 		state.Branch = b
 		j.listed[b.Name] = state
 	}
-	rounds := map[joint.Database][]joint.Name{}
+	rounds := map[decider][]joint.Name{}
 	for name := range j.listed { // in random order, so that a branch whose check always fails cannot starve the others
-		if _, seen := previous[name]; seen && !j.busy[name.Decider] {
-			rounds[name.Decider] = append(rounds[name.Decider], name)
+		d := decider{name.Decider, name.DeciderDigest}
+		if _, seen := previous[name]; seen && !j.busy[d] {
+			rounds[d] = append(rounds[d], name)
 		}
 	}
 	if j.busy == nil {
-		j.busy = map[joint.Database]bool{}
+		j.busy = map[decider]bool{}
 	}
-	for decider := range rounds {
-		j.busy[decider] = true
+	for d := range rounds {
+		j.busy[d] = true
 	}
 	return rounds
 }
 
-func (j *jointBranches) endRound(decider joint.Database) {
+func (j *jointBranches) endRound(d decider) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	delete(j.busy, decider)
+	delete(j.busy, d)
 }
 
 // record stores why a branch is still prepared. A nil obstacle means that the branch has ended.
@@ -149,10 +161,10 @@ func (r *jointRecovery) startRounds(ctx context.Context, rounds *sync.WaitGroup)
 	if len(branches) > 0 || r.cluster == "" {
 		unread = r.readCluster(ctx)
 	}
-	for decider, names := range r.jointBranches.update(branches) {
-		foreign := r.checkCluster(decider.Cluster, unread)
+	for d, names := range r.jointBranches.update(branches) {
+		foreign := r.checkCluster(d.Cluster, unread)
 		rounds.Go(func() {
-			defer r.jointBranches.endRound(decider)
+			defer r.jointBranches.endRound(d)
 			r.runRound(ctx, names, foreign)
 		})
 	}
@@ -204,7 +216,7 @@ func (r *jointRecovery) runRound(ctx context.Context, names []joint.Name, known 
 
 // end ends a branch as its check says, or returns why it cannot.
 func (r *jointRecovery) end(ctx context.Context, name joint.Name) *obstacle {
-	check, err := r.coord.checkJoint(ctx, name)
+	check, err := r.coord.checkJoint(ctx, name.Decider.Cluster, name)
 	switch {
 	case err != nil:
 		return &obstacle{joint.Silent, err.Error()}
@@ -219,6 +231,6 @@ func (r *jointRecovery) end(ctx context.Context, name joint.Name) *obstacle {
 		return &obstacle{joint.Unfinished, err.Error()}
 	}
 	r.log.Info("recovered a branch of a joint commit, which its application had left prepared",
-		"transaction", name.ID, "decided_by", name.Decider.Service, "ruling", string(check.Ruling))
+		"transaction", name.ID, "decided_by", name.DecidedBy(), "ruling", string(check.Ruling))
 	return nil
 }

@@ -4208,9 +4208,15 @@ type CheckOrphanRequest struct {
 	Identity string `protobuf:"bytes,3,opt,name=identity,proto3" json:"identity,omitempty"`
 	// Only with identity: the mark is an application's probe. The ruling is none unless decided_by is
 	// registered with that identity, and all its instances support joint commits.
-	Probe         bool `protobuf:"varint,4,opt,name=probe,proto3" json:"probe,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Probe bool `protobuf:"varint,4,opt,name=probe,proto3" json:"probe,omitempty"`
+	// Only with probe: the database will prepare XA branches, so all instances must have registered joint_xa.
+	Xa bool `protobuf:"varint,5,opt,name=xa,proto3" json:"xa,omitempty"`
+	// Only for an agent, in place of decided_by and identity: the digest of the deciding database, from an XID.
+	DeciderDigest string `protobuf:"bytes,6,opt,name=decider_digest,proto3" json:"decider_digest,omitempty"`
+	// Only with decider_digest: the cluster in that XID, which is part of the digest.
+	DeciderCluster string `protobuf:"bytes,7,opt,name=decider_cluster,proto3" json:"decider_cluster,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *CheckOrphanRequest) Reset() {
@@ -4269,6 +4275,27 @@ func (x *CheckOrphanRequest) GetProbe() bool {
 		return x.Probe
 	}
 	return false
+}
+
+func (x *CheckOrphanRequest) GetXa() bool {
+	if x != nil {
+		return x.Xa
+	}
+	return false
+}
+
+func (x *CheckOrphanRequest) GetDeciderDigest() string {
+	if x != nil {
+		return x.DeciderDigest
+	}
+	return ""
+}
+
+func (x *CheckOrphanRequest) GetDeciderCluster() string {
+	if x != nil {
+		return x.DeciderCluster
+	}
+	return ""
 }
 
 // What the deciding database allows.
@@ -5666,7 +5693,10 @@ type PutServiceRequest struct {
 	LockPartitionDepth uint32 `protobuf:"varint,18,opt,name=lock_partition_depth,proto3" json:"lock_partition_depth,omitempty"`
 	// The instance is an SQL agent that checks joint commits, and recovers their branches. Until all
 	// nodes support this field, it is rejected with UPGRADE_PENDING.
-	JointCommits  bool `protobuf:"varint,19,opt,name=joint_commits,proto3" json:"joint_commits,omitempty"`
+	JointCommits bool `protobuf:"varint,19,opt,name=joint_commits,proto3" json:"joint_commits,omitempty"`
+	// The instance is a MySQL agent that also recovers the XA branches of joint commits. Until all
+	// nodes support this field, it is rejected with UPGRADE_PENDING.
+	JointXa       bool `protobuf:"varint,20,opt,name=joint_xa,proto3" json:"joint_xa,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5823,6 +5853,13 @@ func (x *PutServiceRequest) GetLockPartitionDepth() uint32 {
 func (x *PutServiceRequest) GetJointCommits() bool {
 	if x != nil {
 		return x.JointCommits
+	}
+	return false
+}
+
+func (x *PutServiceRequest) GetJointXa() bool {
+	if x != nil {
+		return x.JointXa
 	}
 	return false
 }
@@ -6371,7 +6408,9 @@ type Service struct {
 	// How many leading segments of a key select its partition.
 	LockPartitionDepth uint32 `protobuf:"varint,28,opt,name=lock_partition_depth,proto3" json:"lock_partition_depth,omitempty"`
 	// All its instances have registered with joint_commits.
-	JointCommits  bool `protobuf:"varint,29,opt,name=joint_commits,proto3" json:"joint_commits,omitempty"`
+	JointCommits bool `protobuf:"varint,29,opt,name=joint_commits,proto3" json:"joint_commits,omitempty"`
+	// All its instances have registered with joint_xa.
+	JointXa       bool `protobuf:"varint,30,opt,name=joint_xa,proto3" json:"joint_xa,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6598,6 +6637,13 @@ func (x *Service) GetLockPartitionDepth() uint32 {
 func (x *Service) GetJointCommits() bool {
 	if x != nil {
 		return x.JointCommits
+	}
+	return false
+}
+
+func (x *Service) GetJointXa() bool {
+	if x != nil {
+		return x.JointXa
 	}
 	return false
 }
@@ -9823,14 +9869,17 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x19RepairReservationResponse\x128\n" +
 	"\vtransaction\x18\x01 \x01(\v2\x16.assent.v1.TransactionR\vtransaction\x12\x16\n" +
 	"\x06result\x18\x02 \x01(\tR\x06result\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error\"v\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\"\xd8\x01\n" +
 	"\x12CheckOrphanRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1e\n" +
 	"\n" +
 	"decided_by\x18\x02 \x01(\tR\n" +
 	"decided_by\x12\x1a\n" +
 	"\bidentity\x18\x03 \x01(\tR\bidentity\x12\x14\n" +
-	"\x05probe\x18\x04 \x01(\bR\x05probe\"e\n" +
+	"\x05probe\x18\x04 \x01(\bR\x05probe\x12\x0e\n" +
+	"\x02xa\x18\x05 \x01(\bR\x02xa\x12&\n" +
+	"\x0edecider_digest\x18\x06 \x01(\tR\x0edecider_digest\x12(\n" +
+	"\x0fdecider_cluster\x18\a \x01(\tR\x0fdecider_cluster\"e\n" +
 	"\x13CheckOrphanResponse\x12\x16\n" +
 	"\x06ruling\x18\x01 \x01(\tR\x06ruling\x12 \n" +
 	"\vexplanation\x18\x02 \x01(\tR\vexplanation\x12\x14\n" +
@@ -9972,7 +10021,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\bLockWait\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\tR\x04mode\x12\x10\n" +
-	"\x03for\x18\x03 \x03(\tR\x03for\"\xb4\a\n" +
+	"\x03for\x18\x03 \x03(\tR\x03for\"\xd0\a\n" +
 	"\x11PutServiceRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
 	"\x04http\x18\x02 \x01(\v2\x18.assent.v1.HttpEndpointsR\x04http\x12\x1c\n" +
@@ -9994,7 +10043,8 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x04zone\x18\x0f \x01(\tR\x04zone\x12$\n" +
 	"\rown_watermark\x18\x10 \x01(\bR\rown_watermark\x122\n" +
 	"\x14lock_partition_depth\x18\x12 \x01(\rR\x14lock_partition_depth\x12$\n" +
-	"\rjoint_commits\x18\x13 \x01(\bR\rjoint_commits\x1aM\n" +
+	"\rjoint_commits\x18\x13 \x01(\bR\rjoint_commits\x12\x1a\n" +
+	"\bjoint_xa\x18\x14 \x01(\bR\bjoint_xa\x1aM\n" +
 	"\fActionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12'\n" +
 	"\x05value\x18\x02 \x01(\v2\x11.assent.v1.ActionR\x05value:\x028\x01\x1aU\n" +
@@ -10049,7 +10099,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x0fprepare_timeout\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x0fprepare_timeout\x12A\n" +
 	"\x0efinish_timeout\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x0efinish_timeout\x12/\n" +
 	"\x10calls_per_second\x18\x04 \x01(\x01H\x00R\x10calls_per_second\x88\x01\x01B\x13\n" +
-	"\x11_calls_per_second\"\x8a\v\n" +
+	"\x11_calls_per_second\"\xa6\v\n" +
 	"\aService\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
 	"\x04http\x18\x02 \x01(\v2\x18.assent.v1.HttpEndpointsR\x04http\x12\x1c\n" +
@@ -10085,7 +10135,8 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\rown_watermark\x18\x19 \x01(\bR\rown_watermark\x12\x1a\n" +
 	"\bwarnings\x18\x1b \x03(\tR\bwarnings\x122\n" +
 	"\x14lock_partition_depth\x18\x1c \x01(\rR\x14lock_partition_depth\x12$\n" +
-	"\rjoint_commits\x18\x1d \x01(\bR\rjoint_commits\x1aM\n" +
+	"\rjoint_commits\x18\x1d \x01(\bR\rjoint_commits\x12\x1a\n" +
+	"\bjoint_xa\x18\x1e \x01(\bR\bjoint_xa\x1aM\n" +
 	"\fActionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12'\n" +
 	"\x05value\x18\x02 \x01(\v2\x11.assent.v1.ActionR\x05value:\x028\x01\x1aU\n" +

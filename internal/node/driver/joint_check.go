@@ -16,6 +16,13 @@ import (
 // checkJoint runs the check of a joint commit. A yes or a no needs no leader, and is safe even if this node's registry is
 // stale: the agent verifies the identity again, in its database.
 func (d *Driver) checkJoint(ctx context.Context, id txnid.ID, q wire.OrphanQuery) wire.OrphanCheck {
+	if q.DeciderDigest != "" {
+		decider := d.registry.Load().withDigest(q.DeciderCluster, q.DeciderDigest)
+		if decider == nil { // the branch only waits, so a stale registry does no harm
+			return wire.OrphanCheck{Ruling: localcommit.MustWait, Joint: joint.Unregistered, Service: "the digest " + q.DeciderDigest}
+		}
+		q.DecidedBy, q.Identity = decider.Name, decider.Identity
+	}
 	cause, err := d.jointCause(ctx, id, q)
 	check := wire.OrphanCheck{Ruling: cause.Ruling(q.Probe), Joint: cause, Service: q.DecidedBy}
 	if err != nil {
@@ -67,7 +74,23 @@ func (reg *registry) jointDecider(q wire.OrphanQuery) (*txn.Service, joint.Cause
 		return nil, joint.Replaced
 	case q.Probe && !e.service.JointCommits: // a branch that exists already may get its result from an older agent
 		return nil, joint.Unsupported
+	case q.XA && !e.service.JointXA:
+		return nil, joint.Unsupported
 	default:
 		return e.service, ""
 	}
+}
+
+// withDigest returns the service whose database has a digest in a cluster. It returns nil unless there is exactly one.
+func (reg *registry) withDigest(cluster, digest string) (found *txn.Service) {
+	for name, e := range reg.byName.Scan {
+		if (joint.Database{Cluster: cluster, Service: name, Identity: e.service.Identity}).Digest() != digest {
+			continue
+		}
+		if found != nil {
+			return nil
+		}
+		found = e.service
+	}
+	return found
 }

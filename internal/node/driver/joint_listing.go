@@ -25,31 +25,31 @@ const (
 // ListJointBranches implements joint.ListFunc for an agent's clean-up. Any node may call it. An outdated registry is safe,
 // because the digest and the call both name the database's identity.
 func (d *Driver) ListJointBranches(ctx context.Context, digest string) (wire.JointListing, error) {
-	for name, e := range d.registry.Load().byName.Scan {
-		if d.jointDatabase(e.service).Digest() != digest {
-			continue
-		}
-		listing := wire.JointListing{Service: name}
-		if d.Shard(0).Held { // the registry may still lead to the servers from which the backup was taken
-			listing.Error = clusterPaused
-			return listing, nil
-		}
-		branches, err := d.verifier.ListJointBranches(ctx, e.service)
-		if err != nil {
-			listing.Error = cmp.Or(rm.Printable(err.Error(), rm.MaxReasonBytes), "no response")
-		}
-		for _, b := range branches {
-			listing.Transactions = append(listing.Transactions, b.ID)
-		}
-		slices.Sort(listing.Transactions)
+	service := d.registry.Load().withDigest(d.cluster, digest)
+	if service == nil {
+		return wire.JointListing{}, reason.New(reason.UnknownService, "start the agent of that database under its former name",
+			"no registered service has the digest %s", digest)
+	}
+	listing := wire.JointListing{Service: service.Name}
+	if d.Shard(0).Held { // the registry may still lead to the servers from which the backup was taken
+		listing.Error = clusterPaused
 		return listing, nil
 	}
-	return wire.JointListing{}, reason.New(reason.UnknownService, "start the agent of that database under its former name",
-		"no registered service has the digest %s", digest)
+	branches, err := d.verifier.ListJointBranches(ctx, service)
+	if err != nil {
+		listing.Error = cmp.Or(rm.Printable(err.Error(), rm.MaxReasonBytes), "no response")
+	}
+	for _, b := range branches {
+		listing.Transactions = append(listing.Transactions, b.ID)
+	}
+	slices.Sort(listing.Transactions)
+	return listing, nil
 }
 
-func (d *Driver) jointDatabase(service *txn.Service) joint.Database {
-	return joint.Database{Cluster: d.cluster, Service: service.Name, Identity: service.Identity}
+// listsJointBranches reports whether an instance of a service may have prepared branches of joint commits to list.
+func listsJointBranches(service *txn.Service) bool {
+	return checkAction(service) == localcommit.PostgreSQLCheck ||
+		slices.ContainsFunc(service.EachInstance(), func(instance *txn.Service) bool { return instance.JointXA })
 }
 
 // refuseIfJointBranchNeeds rejects the removal of a service that holds or decides a prepared branch of a joint commit,
@@ -63,16 +63,14 @@ func (d *Driver) refuseIfJointBranchNeeds(ctx context.Context, name string) erro
 	if removed == nil || checkAction(removed.service) == "" || d.Shard(0).Held {
 		return nil
 	}
-	database := d.jointDatabase(removed.service)
-	needsIt := func(b joint.Name) bool {
-		return b.Branch == database.Digest() || b.Decider.Service == name && b.Decider.Identity == database.Identity
-	}
+	database := joint.Database{Cluster: d.cluster, Service: name, Identity: removed.service.Identity}
+	needsIt := func(b joint.Name) bool { return b.Branch == database.Digest() || b.IsDecidedBy(database) }
 	ctx, cancel := context.WithTimeout(ctx, removalSearchTimeout)
 	defer cancel()
 	searches, ctx := errgroup.WithContext(ctx)
 	searches.SetLimit(maxRemovalListings)
 	for holder, e := range registry.byName.Scan {
-		if checkAction(e.service) != localcommit.PostgreSQLCheck {
+		if !listsJointBranches(e.service) {
 			continue
 		}
 		searches.Go(func() error {

@@ -47,13 +47,13 @@ const (
 // The transaction may begin during the call. That is safe, because a check's yes or no is permanent: the transaction's
 // own check will get the same result.
 //
-// A query with an identity is for a joint commit; see checkJoint.
+// For a joint commit, see checkJoint.
 func (d *Driver) CheckOrphan(ctx context.Context, q wire.OrphanQuery) (wire.OrphanCheck, error) {
 	id, err := parseID(q.ID)
 	if err != nil {
 		return wire.OrphanCheck{}, err
 	}
-	if q.Identity != "" {
+	if q.IsJoint() {
 		return d.checkJoint(ctx, id, q), nil
 	}
 	t, err := d.sweepHost.Transaction(ctx, q.ID)

@@ -18,7 +18,10 @@ const jointNoticeTime = time.Hour
 
 const jointWarningStart = "Lost joint commits cannot be listed. Check those that were made "
 
-var errCannotListJoint = errors.New("no instance of its agent supports joint commits")
+var (
+	errCannotListJoint = errors.New("no instance of its agent supports joint commits")
+	errUnknownXID      = errors.New("its agent lists an XID that this node cannot read")
+)
 
 // ListJointBranches returns the prepared branches of joint commits in a service's database, as joint.ListFunc describes. Any
 // node may call it.
@@ -32,7 +35,7 @@ func (v *Verifier) ListJointBranches(ctx context.Context, service *txn.Service) 
 	case slices.ContainsFunc(reports, func(r evidence.Report) bool { return r.Run != reports[0].Run }):
 		return nil, errSplit
 	}
-	at := slices.IndexFunc(reports, func(r evidence.Report) bool { return r.JointBranches != nil })
+	at := slices.IndexFunc(reports, func(r evidence.Report) bool { return r.JointBranches != nil || r.JointXIDs != nil })
 	if at < 0 {
 		return nil, errCannotListJoint
 	}
@@ -40,6 +43,13 @@ func (v *Verifier) ListJointBranches(ctx context.Context, service *txn.Service) 
 		if name, valid := joint.ParseName(gid); valid { // no agent ends any other name, so it needs no mark
 			names = append(names, name)
 		}
+	}
+	for _, data := range reports[at].JointXIDs {
+		xid, valid := joint.ParseXID(data)
+		if !valid { // the agent has parsed it, and may end its branch
+			return nil, errUnknownXID
+		}
+		names = append(names, xid.Name)
 	}
 	return names, nil
 }

@@ -71,7 +71,7 @@ func putServiceBody(m *assentv1.PutServiceRequest) (*rest.PutServiceBody, error)
 		},
 		Resources: m.GetResources(), RequireKeys: m.GetRequireKeys(), LockPartitions: m.GetLockPartitions(), Identity: m.GetIdentity(),
 		Instance: m.GetInstance(), Exclusive: m.GetExclusive(), Broker: m.GetBroker(), LockPartitionDepth: m.GetLockPartitionDepth(),
-		Zone: m.GetZone(), OwnWatermark: m.GetOwnWatermark(), JointCommits: m.GetJointCommits(),
+		Zone: m.GetZone(), OwnWatermark: m.GetOwnWatermark(), JointCommits: m.GetJointCommits(), JointXA: m.GetJointXa(),
 	}
 	var err error
 	if b.Actions, err = actionsBody(m.GetActions()); err != nil {
@@ -127,7 +127,8 @@ func serviceSpec(name string, b *rest.PutServiceBody) (wire.ServiceSpec, error) 
 		PrepareTimeout: l.PrepareTimeout.Duration, FinishTimeout: l.FinishTimeout.Duration,
 		Actions: actionSpecs(b.Actions), InDoubtURL: b.HTTP.InDoubt,
 		Instance: b.Instance, Exclusive: b.Exclusive, Broker: b.Broker, VoteURL: b.HTTP.Vote, BatchURL: b.HTTP.Batch,
-		Zone: strings.TrimSpace(b.Zone), OwnWatermark: b.OwnWatermark, JointCommits: b.JointCommits, CallsPerSecond: l.CallsPerSecond,
+		Zone: strings.TrimSpace(b.Zone), OwnWatermark: b.OwnWatermark, JointCommits: b.JointCommits, JointXA: b.JointXA,
+		CallsPerSecond: l.CallsPerSecond,
 	}
 	if err := addDeclarations(&s, b); err != nil {
 		return s, err
@@ -324,6 +325,7 @@ func serviceJSON(s *wire.Service) *rest.Service {
 		Actions: actionsJSON(s.Actions), Instances: instancesJSON(s.Instances), Exclusive: s.Exclusive,
 		Operations: declarationsJSON(s.Operations), OperationsVersion: s.OperationsVersion, OperationsPending: s.OperationsPending,
 		UnchangedOperations: s.UnchangedOperations, Zone: s.Zone, OwnWatermark: s.OwnWatermark, JointCommits: s.JointCommits,
+		JointXA:  s.JointXA,
 		Warnings: s.Warnings,
 		Health: rest.ServiceHealth{
 			AnsweredAt: rest.TimeOf(s.Health.Responded), Failures: uint32(s.Health.Failures),
@@ -360,6 +362,7 @@ func serviceProto(s *wire.Service) *assentv1.Service {
 		Actions: actionsProto(s.Actions), Instances: instancesProto(s.Instances), Exclusive: s.Exclusive,
 		Operations: declarationsProto(s.Operations), OperationsVersion: s.OperationsVersion, OperationsPending: s.OperationsPending,
 		UnchangedOperations: s.UnchangedOperations, Zone: s.Zone, OwnWatermark: s.OwnWatermark, JointCommits: s.JointCommits,
+		JointXa:  s.JointXA,
 		Warnings: s.Warnings,
 		Health: &assentv1.ServiceHealth{
 			AnsweredAt: timestamp(s.Health.Responded), Failures: uint32(s.Health.Failures), FailingSince: timestamp(s.Health.FailingSince),

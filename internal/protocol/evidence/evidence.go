@@ -26,7 +26,7 @@ type Request struct {
 	MarksAfter string `json:"marks_after,omitempty"`
 	// Operations also requests the payloads of the branches, for an operator who has to reverse them.
 	Operations bool `json:"operations,omitempty"`
-	// JointBranches requests Report.JointBranches.
+	// JointBranches requests Report.JointBranches or Report.JointXIDs.
 	JointBranches bool `json:"joint_branches,omitempty"`
 	// JointMarkBefore, if set, is an id, and requests Report.JointMark.
 	JointMarkBefore string `json:"joint_mark_before,omitempty"`
@@ -56,6 +56,9 @@ type Report struct {
 	// JointBranches has the names of all prepared branches of joint commits; see joint.ListFunc. It is nil if the agent cannot
 	// list them, which must never count as an empty list.
 	JointBranches []string `json:"joint_branches,omitzero"`
+	// JointXIDs replaces JointBranches on MySQL. It is a field of its own, because nodes of 0.16.0 drop the names that they
+	// cannot parse. They would take a list of XIDs for an empty list.
+	JointXIDs []string `json:"joint_xids,omitzero"`
 	// JointMark is the id of the newest joint commit or probe before JointMarkBefore that the service has decided, if any remains.
 	JointMark string `json:"joint_mark,omitempty"`
 	// UsesJointCommits means that the instance has seen a joint commit or a probe.

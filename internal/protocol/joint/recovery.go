@@ -9,7 +9,7 @@ import (
 // Branch is a prepared branch.
 type Branch struct {
 	Name
-	Age time.Duration // by the clock of its database
+	Age time.Duration // by the clock of its database, or on MySQL since the time in its id
 }
 
 // Stuck is a branch that its agent has tried to end, and that is still prepared.
@@ -53,7 +53,8 @@ func (c Cause) Explain(decider, failure string) string {
 	case Replaced:
 		return "the service " + decider + " is registered with another database"
 	case Unsupported:
-		return "not every instance of " + decider + " supports joint commits: upgrade all nodes, and all agents of that service"
+		return "not every instance of " + decider + " supports joint commits: upgrade all nodes, and all agents of that service. " +
+			"A MySQL database that prepares also needs XA_RECOVER_ADMIN for its agent, and MariaDB cannot prepare"
 	default:
 		return decider + " cannot be checked (" + failure + ")"
 	}

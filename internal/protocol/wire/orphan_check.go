@@ -16,7 +16,14 @@ type OrphanQuery struct {
 	// Identity is set for a joint commit, and is that of DecidedBy. Probe then says that an application tests its setup.
 	Identity string
 	Probe    bool
+	XA       bool // the probed database will prepare XA branches
+
+	// These replace DecidedBy and Identity for a joint.XID.
+	DeciderDigest, DeciderCluster string
 }
+
+// IsJoint reports whether q is about a joint commit.
+func (q *OrphanQuery) IsJoint() bool { return q.Identity != "" || q.DeciderDigest != "" }
 
 // OrphanCheck is the response to an OrphanQuery.
 type OrphanCheck struct {

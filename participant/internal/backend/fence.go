@@ -52,10 +52,16 @@ func (b *Backend) RaiseIncarnation(ctx context.Context, cluster, own string) (hi
 func (b *Backend) bind(ctx context.Context, cluster string) error {
 	return b.binding.Check(ctx, cluster, func(ctx context.Context, cluster string) (stored string, err error) {
 		err = b.DB.Transact(ctx, b.Bookkeeping, func(tx *sql.Tx) (bool, error) {
+			// On MySQL, the insert locks an existing row. It would wait for a serializable branch of a joint commit, which has
+			// read that row, and whose recovery may in turn wait for this call.
+			const read = `SELECT cluster FROM assent_cluster`
+			if err := tx.QueryRowContext(ctx, read).Scan(&stored); !errors.Is(err, sql.ErrNoRows) {
+				return true, err
+			}
 			if _, err := tx.ExecContext(ctx, b.Queries.InsertCluster, cluster); err != nil {
 				return false, err
 			}
-			return true, tx.QueryRowContext(ctx, `SELECT cluster FROM assent_cluster`).Scan(&stored)
+			return true, tx.QueryRowContext(ctx, read).Scan(&stored)
 		})
 		return stored, err
 	})

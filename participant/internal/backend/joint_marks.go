@@ -9,6 +9,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/evidence"
 	"github.com/assent-tx/assent/internal/protocol/joint"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/sdk/agentlink"
 	"github.com/assent-tx/assent/participant/internal/store"
 )
 
@@ -100,23 +101,39 @@ func (m JointMarks) NewestBefore(ctx context.Context, before string) (id string,
 	return id, nil
 }
 
-// jointLister is the Driver of a database that can prepare the branches of joint commits.
+// jointLister is the Driver of a database in which the branches of joint commits have a joint.Name.
 type jointLister interface {
 	ListJoint(ctx context.Context, limit int) (names []string, err error)
 }
 
-// ListJoint returns evidence.Report.JointBranches, which is nil if the database cannot have any.
-func (b *Backend) ListJoint(ctx context.Context) ([]string, error) {
-	lister, can := b.Driver.(jointLister)
-	if !can {
-		return nil, nil
+// JointXA returns nil unless the branches of joint commits are XA transactions in this database.
+func (b *Backend) JointXA() agentlink.JointXA {
+	if d, can := b.Driver.(interface{ JointXA() agentlink.JointXA }); can {
+		return d.JointXA()
 	}
-	names, err := lister.ListJoint(ctx, joint.MaxListed+1)
-	if err != nil {
-		return nil, fmt.Errorf("list the branches of joint commits: %w", err)
+	return nil
+}
+
+// ListJoint sets JointBranches or JointXIDs in a report. It sets neither if the database cannot have such branches.
+func (b *Backend) ListJoint(ctx context.Context, report *evidence.Report) error {
+	if lister, can := b.Driver.(jointLister); can {
+		names, err := lister.ListJoint(ctx, joint.MaxListed+1)
+		if err != nil {
+			return fmt.Errorf("list the branches of joint commits: %w", err)
+		}
+		report.JointBranches = append([]string{}, names...)
+	} else if xa := b.JointXA(); xa != nil {
+		xids, err := xa.Confirmed(ctx)
+		if err != nil {
+			return err
+		}
+		report.JointXIDs = make([]string, len(xids))
+		for i, xid := range xids {
+			report.JointXIDs[i] = xid.String()
+		}
 	}
-	if len(names) > joint.MaxListed {
-		return nil, fmt.Errorf("more than %d branches of joint commits are prepared", joint.MaxListed)
+	if len(report.JointBranches)+len(report.JointXIDs) > joint.MaxListed {
+		return fmt.Errorf("more than %d branches of joint commits are prepared", joint.MaxListed)
 	}
-	return append([]string{}, names...), nil
+	return nil
 }

@@ -31,6 +31,7 @@ const (
 	MarksRow        = -10 // a check has found a mark, so the table of marks must not be created again
 
 	CleanupFailureRows = -11 // written only by sdk/sql: why deletion fails in each scope
+	JointQualifierRow  = -12 // MySQL: like QualifierRows, for joint commits, whose prepared branches lock this row
 )
 
 // Every insert of an outcome row consists of these lists. The lists have no closing parenthesis, because

@@ -5,6 +5,10 @@ type CheckOrphanBody struct {
 	DecidedBy string `json:"decided_by,omitzero"`
 	Identity  string `json:"identity,omitzero"`
 	Probe     bool   `json:"probe,omitzero"`
+	XA        bool   `json:"xa,omitzero"`
+
+	DeciderDigest  string `json:"decider_digest,omitzero"`
+	DeciderCluster string `json:"decider_cluster,omitzero"`
 }
 
 // OrphanCheck is its response.

@@ -58,6 +58,7 @@ func (g *Generator) registration(name string) *txn.Service {
 		v.Actions[0].OrderBy, v.Actions[0].RunURL = "rule", url
 	}
 	v.JointCommits = index%7 < 4 && g.State.Level() >= txn.LevelJointCommits
+	v.JointXA = index%7 < 2 && g.State.Level() >= txn.LevelJointXA
 	if index%5 == 0 {
 		v.Capabilities = txn.OnePhase
 	}
