@@ -55,7 +55,7 @@ final class H2JointBranch extends JointBranch {
 
   @Override
   void close(LocalTransaction.End how) throws SQLException {
-    Sql.Reset release = () -> local.end(how);
+    Sql.Reset release = () -> super.close(how);
     try (release) {
       if (sessionsLevel != null) {
         connection.rollback(); // the only branch has committed by now, if it ever does

@@ -30,7 +30,15 @@ record JdbcTransaction(Connection connection, boolean autoCommit) implements Loc
     }
   }
 
-  /** Returns the connection after SQL has ended its transaction. That spares the round trip of a ROLLBACK. */
+  /** Ends a transaction whose only statements may have gone below the pool. On MySQL, that costs one more round trip than {@link #end}. */
+  void rollBack() throws SQLException {
+    try (connection) {
+      Sql.rollBack(connection);
+      connection.setAutoCommit(autoCommit);
+    }
+  }
+
+  /** Returns the connection once its transaction has ended. That spares the round trip of a ROLLBACK. */
   void close() throws SQLException {
     try (connection) {
       if (connection.getAutoCommit() != autoCommit) {
@@ -41,7 +49,7 @@ record JdbcTransaction(Connection connection, boolean autoCommit) implements Loc
 
   /** Closes the session. The rollback then fails, which makes the pool evict the connection. */
   void discard() throws SQLException {
-    Sql.Reset eviction = () -> end(End.ROLLBACK);
+    Sql.Reset eviction = this::rollBack;
     try (eviction) {
       try {
         connection.abort(Runnable::run);

@@ -16,7 +16,7 @@ final class MySqlJointBranch extends JointBranch implements JointBranch.Deciding
 
   /** Whether the server may have rolled back the transaction, and begun another. */
   private boolean suspect;
-  private boolean decided;
+  private boolean committed;
 
   MySqlJointBranch(JointDatabase database, JdbcTransaction local) {
     super(database, local);
@@ -62,6 +62,7 @@ final class MySqlJointBranch extends JointBranch implements JointBranch.Deciding
       throw Sql.lacksSavepoint(e) ? Records.endedEarly() : e;
     }
     connection.commit();
+    committed = true;
   }
 
   @Override
@@ -70,7 +71,7 @@ final class MySqlJointBranch extends JointBranch implements JointBranch.Deciding
       self.bindDecision(statement, id, scope);
       statement.execute();
     }
-    decided = true;
+    committed = true;
   }
 
   @Override
@@ -80,10 +81,10 @@ final class MySqlJointBranch extends JointBranch implements JointBranch.Deciding
 
   @Override
   void close(LocalTransaction.End how) throws SQLException {
-    if (decided) {
+    if (committed) {
       local.close();
     } else {
-      local.end(how);
+      super.close(how);
     }
   }
 }

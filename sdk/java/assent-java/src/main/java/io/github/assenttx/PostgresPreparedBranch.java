@@ -43,7 +43,7 @@ final class PostgresPreparedBranch extends PreparedBranch {
     if (xid != null && postgres.keepsSession()) {
       return end(branch.connection, commit, true);
     }
-    branch.connection.rollback(); // if the PREPARE has never reached the server, enabling autocommit would commit the work
+    Sql.rollBack(branch.connection); // if the PREPARE has never reached the server, enabling autocommit would commit the work
     return Sql.inAutoCommit(branch.connection, () -> endOn(branch.connection, commit));
   }
 

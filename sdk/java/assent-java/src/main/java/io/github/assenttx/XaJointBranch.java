@@ -53,7 +53,7 @@ final class XaJointBranch extends JointBranch implements JointBranch.Preparing {
     Boolean mayHideErrors = database.routines.recentResult();
     if (mayHideErrors == null) {
       mayHideErrors = database.routines.mayHideErrors(connection);
-      connection.rollback(); // inside the branch, the search would take the snapshot of REPEATABLE READ before the application's locks
+      Sql.rollBack(connection); // inside the branch, the search would take the snapshot of REPEATABLE READ before the application's locks
     }
     if (level != null) {
       Sql.execute(connection, level.statement());

@@ -215,6 +215,16 @@ class JtaPoolsTest {
     }
   }
 
+  /** The manager's own statements, such as a mark, also go below the pool. */
+  @Test
+  void druidRollsBackWorkThatItHasNotSeen() throws Exception {
+    try (var app = APPS.start(Map.of(), beans -> beans.registerBean("ledgerDs", DruidDataSource.class, () -> druid(APPS.ledger)))) {
+      rollBack(app, () -> assertDoesNotThrow(() -> Postgres.update(source(app, "ledgerDs").getConnection().unwrap(Connection.class),
+          "INSERT INTO small.item VALUES ('unseen')")));
+      assertEquals("", APPS.stored("unseen"));
+    }
+  }
+
   @Test
   void checkForSeparateWritesPassesDruidsWall() throws Exception {
     try (var app = APPS.start(Map.of(), beans -> beans.registerBean("ledgerDs", DruidDataSource.class, () -> druid(APPS.ledger)))) {

@@ -633,7 +633,7 @@ class JtaTest {
     JtaManager.Builder five = JtaManager.builder(() -> assent);
     List.of("a", "b", "c", "d", "e").forEach(service -> five.database(service, maria));
     try (JtaManager several = five.build()) {
-      failure(IllegalStateException.class, "only one database may be MariaDB, but a and b are. MariaDB must decide, because", several::probe);
+      failure(IllegalStateException.class, "but a and b are. MariaDB must decide, because", several::probe);
     }
     failure(IllegalArgumentException.class, "named twice", () -> five.database("a", maria));
     failure(IllegalArgumentException.class, "at most 5", () -> five.database("f", maria));

@@ -41,6 +41,7 @@ import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.MethodSource;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.jdbc.datasource.DelegatingDataSource;
+import org.springframework.jdbc.datasource.TransactionAwareDataSourceProxy;
 
 /** Tests the JTA manager's XA branches. Orders and stock share a MySQL server, and ledger has another. {@code test.sh --mysql} runs it. */
 @Timeout(300)
@@ -665,8 +666,8 @@ class JtaXaIT {
   @ParameterizedTest
   @MethodSource("io.github.assenttx.integration.JtaPoolsTest#pools")
   void noPoolLendsASessionInsideXa(Function<Postgres, DataSource> kind) throws Exception {
-    DataSource orders = kind.apply(database(ORDERS));
-    DataSource stock = kind.apply(database(STOCK));
+    DataSource orders = belowSpringsProxy(kind.apply(database(ORDERS)));
+    DataSource stock = belowSpringsProxy(kind.apply(database(STOCK)));
     for (DataSource pool : List.of(orders, stock)) {
       if (pool instanceof AutoCloseable closeable) {
         resources.add(closeable);
@@ -687,6 +688,11 @@ class JtaXaIT {
     commit(() -> insert(ORDERS, STOCK));
     assertEquals(List.of(ORDERS, STOCK), stored());
     assertSessionsAreClean(stock);
+  }
+
+  /** The starter does the same. */
+  private static DataSource belowSpringsProxy(DataSource source) {
+    return source instanceof TransactionAwareDataSourceProxy aware ? aware.getTargetDataSource() : source;
   }
 
   private static void assertSessionsAreClean(DataSource pool) throws SQLException {
