@@ -122,7 +122,7 @@ var sections = []section{
 		kafkaBenchmark("kafka", "A write and a Kafka event", "reservations"),
 		kafkaBenchmark("kafka-local", "A local commit and a Kafka event", "local --poll-interval 5ms"),
 	}},
-	{"Beside Narayana", []benchmark{narayanaBenchmark()}},
+	{"Beside Narayana", []benchmark{narayanaBenchmark(), narayanaMySQLBenchmark()}},
 	{"Beside Restate", []benchmark{restateBenchmark()}},
 	{"Optional features", []benchmark{
 		{

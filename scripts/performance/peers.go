@@ -40,13 +40,30 @@ func narayanaBenchmark() benchmark {
 		add(transferLoad{form.name, 1, false}, form.title+", 1 client", rate)
 		add(transferLoad{form.name, 64, true}, form.title+", hot account", rate)
 	}
-	b.parse = fromJSON(func(r *narayanaReport) []figure {
+	b.parse = parseNarayana(loads, b.rows)
+	return b
+}
+
+func narayanaMySQLBenchmark() benchmark {
+	script := withServers + "{root}/sdk/java/bench-jta.sh {assent} {mysql-8.4} {mysql-8.4}"
+	loads := []transferLoad{{"jta", 64, false}, {"jta", 16, false}, {"jta", 1, false}}
+	rows := []row{
+		{"JTA manager on MySQL", completion, rate, "Narayana"},
+		{"JTA manager on MySQL, 16 clients", completion, rate, "Narayana"},
+		{"JTA manager on MySQL, 1 client", completion, rate, "Narayana"},
+	}
+	return benchmark{name: "narayana-mysql", command: command{script, "--short"}, rows: rows, parse: parseNarayana(loads, rows)}
+}
+
+// parseNarayana returns a parser that fills each row from the load at the same position.
+func parseNarayana(loads []transferLoad, rows []row) func(string) ([]figure, error) {
+	return fromJSON(func(r *narayanaReport) []figure {
 		figures := make([]figure, len(loads)) // a load that the report lacks stays zero, which benchmark.check rejects
 		for i, load := range loads {
 			for _, result := range r.Results {
 				switch {
 				case result.transferLoad != load:
-				case b.rows[i].metric == rate:
+				case rows[i].metric == rate:
 					figures[i] = figure{result.Assent.Rate, result.Narayana.Rate}
 				default:
 					figures[i] = figure{result.Assent.CPUMillis, result.Narayana.CPUMillis}
@@ -55,7 +72,6 @@ func narayanaBenchmark() benchmark {
 		}
 		return figures
 	})
-	return b
 }
 
 func restateBenchmark() benchmark {

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Usage: bench-jta.sh ASSENT_BINARY DSN DSN [--short]. `make performance ARGS=narayana` runs it, and starts the servers.
 # Compares Narayana with each way in which Assent moves money between two local PostgreSQL servers, and prints JSON.
+# With the URLs of two MySQL servers, as in `make performance ARGS=narayana-mysql`, it compares only the JTA manager.
 set -euo pipefail
 export ASSENT_BIN=${1:?usage: bench-jta.sh ASSENT_BINARY DSN DSN [--short]}
 shift

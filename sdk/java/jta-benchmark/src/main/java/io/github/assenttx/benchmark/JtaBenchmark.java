@@ -17,12 +17,15 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.stream.Collectors;
+import java.util.stream.IntStream;
 import javax.sql.DataSource;
 import org.springframework.context.ConfigurableApplicationContext;
 import tools.jackson.databind.json.JsonMapper;
 
 /**
  * Transfers between two PostgreSQL servers through Narayana and through each form of Assent, audits the balances, and prints JSON.
+ * Between two MySQL servers, it compares only the JTA manager's rate.
  *
  * <p>The agents delete the marks of joint commits once a minute, beginning after about two. So the JTA manager runs last, lest another
  * form pay for its marks. It warms up until that clean-up runs, and the load whose CPU time is published lasts a minute.
@@ -31,6 +34,7 @@ public final class JtaBenchmark {
   private static final long OPENING_BALANCE = 1_000_000_000;
   private static final int ROUNDS = 6;
   private static final int MINUTE_ROUNDS = 30;
+  private static final int MYSQL_ROUNDS = 20;
   private static final int WARM_UP_ROUNDS = 30;
   private static final int CLEAN_UP_ROUNDS = 150;
   /** Declared changes have a table of their own, so that whatever the agent adds to a table cannot slow Narayana down. */
@@ -55,7 +59,12 @@ public final class JtaBenchmark {
     }
     int status = 1;
     try {
-      new JtaBenchmark(new Server("first", URI.create(arguments[0])), new Server("second", URI.create(arguments[1])), isShort).run();
+      Server first = new Server("first", URI.create(arguments[0]));
+      Server second = new Server("second", URI.create(arguments[1]));
+      List<Result> results = first.isMySql()
+          ? new JtaBenchmark(first.createDatabase("first"), second.createDatabase("second"), isShort).runOnMySql()
+          : new JtaBenchmark(first, second, isShort).runOnPostgres();
+      System.out.println(JsonMapper.shared().writerWithDefaultPrettyPrinter().writeValueAsString(Map.of("results", results)));
       status = 0;
     } catch (Exception e) {
       e.printStackTrace();
@@ -63,7 +72,7 @@ public final class JtaBenchmark {
     System.exit(status); // Narayana's threads would keep the process alive
   }
 
-  private void run() throws Exception {
+  private List<Result> runOnPostgres() throws Exception {
     try (Connection debited = first.connect(); Connection credited = second.connect()) {
       for (String table : TABLES) {
         for (Connection server : List.of(debited, credited)) {
@@ -73,13 +82,54 @@ public final class JtaBenchmark {
         }
       }
       try (TestCoordinator coordinator = TestCoordinator.start("--config", writeConfig().toString())) {
-        Comparison comparison = new Comparison(Duration.ofMillis(isShort ? 200 : 1000), new CpuMeter(List.of(debited, credited)));
+        Comparison comparison = new Comparison(round(), new CpuMeter(List.of(debited, credited)));
         compareAll(comparison, coordinator);
         audit(debited, -comparison.committed());
         audit(credited, comparison.committed());
       }
     }
-    System.out.println(JsonMapper.shared().writerWithDefaultPrettyPrinter().writeValueAsString(Map.of("results", results)));
+    return results;
+  }
+
+  /** An agent's sessions are threads of its server, so the meter could not charge them to Assent. It therefore gets no server. */
+  private List<Result> runOnMySql() throws Exception {
+    try (Connection debited = first.connect(); Connection credited = second.connect()) {
+      String rows = IntStream.rangeClosed(1, Comparison.ACCOUNTS).mapToObj(id -> "(" + id + ", " + OPENING_BALANCE + ")")
+          .collect(Collectors.joining(", "));
+      for (Connection server : List.of(debited, credited)) {
+        Server.query(server, "CREATE TABLE account (id int PRIMARY KEY, balance bigint NOT NULL)");
+        Server.query(server, "INSERT INTO account VALUES " + rows);
+      }
+      try (TestCoordinator coordinator = TestCoordinator.start()) {
+        coordinator.startAgent(first.service(), first.dsn().toString());
+        coordinator.startAgent(second.service(), second.dsn().toString());
+        Comparison comparison = new Comparison(round(), new CpuMeter(List.of()));
+        compareOnMySql(comparison, coordinator.client().build());
+        auditMySql(debited, -comparison.committed());
+        auditMySql(credited, comparison.committed());
+      }
+    }
+    return results;
+  }
+
+  private void compareOnMySql(Comparison comparison, Assent client) throws Exception {
+    TransactionManager manager = Managers.narayana(scratch.resolve("narayana").toString());
+    Transfer narayana = Transfer.withJdbc(manager, Managers.agroal(first, manager), Managers.agroal(second, manager));
+    try (JtaManager assent = JtaManager.builder(() -> client).database(first.service(), Managers.hikari(first))
+        .database(second.service(), Managers.hikari(second)).build()) {
+      assent.probe();
+      Transfer jta = Transfer.withJdbc(assent, assent.dataSource(first.service()), assent.dataSource(second.service()));
+      comparison.warmUp(narayana, jta, rounds(CLEAN_UP_ROUNDS));
+      for (Load load : List.of(new Load(64, false, rounds(MINUTE_ROUNDS)), new Load(16, false, rounds(MYSQL_ROUNDS)),
+          new Load(1, false, rounds(MYSQL_ROUNDS)))) {
+        results.add(comparison.compare("jta", narayana, jta, load));
+        System.err.println(results.getLast());
+      }
+    }
+  }
+
+  private Duration round() {
+    return Duration.ofMillis(isShort ? 200 : 1000);
   }
 
   private Path writeConfig() throws IOException {
@@ -139,7 +189,15 @@ public final class JtaBenchmark {
     for (String table : TABLES) {
       change += Server.query(server, "SELECT sum(balance - " + OPENING_BALANCE + ") FROM " + table).getFirst();
     }
-    long prepared = Server.query(server, "SELECT count(*) FROM pg_prepared_xacts").getFirst();
+    checkAudit(change, wanted, Server.query(server, "SELECT count(*) FROM pg_prepared_xacts").getFirst());
+  }
+
+  private static void auditMySql(Connection server, long wanted) throws SQLException {
+    checkAudit(Server.query(server, "SELECT sum(balance - " + OPENING_BALANCE + ") FROM account").getFirst(), wanted,
+        Server.query(server, "XA RECOVER").size());
+  }
+
+  private static void checkAudit(long change, long wanted, long prepared) {
     if (change != wanted || prepared != 0) {
       throw new IllegalStateException("a server's balances have changed by " + change + " instead of " + wanted + ", with " + prepared
           + " prepared");

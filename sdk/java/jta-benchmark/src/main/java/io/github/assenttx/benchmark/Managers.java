@@ -5,6 +5,7 @@ import com.arjuna.ats.arjuna.common.arjPropertyManager;
 import com.arjuna.ats.internal.arjuna.utils.UuidProcessId;
 import com.arjuna.ats.internal.jta.transaction.arjunacore.TransactionSynchronizationRegistryImple;
 import com.arjuna.common.internal.util.propertyservice.BeanPopulator;
+import com.mysql.cj.jdbc.MysqlXADataSource;
 import com.zaxxer.hikari.HikariDataSource;
 import io.agroal.api.AgroalDataSource;
 import io.agroal.api.configuration.supplier.AgroalDataSourceConfigurationSupplier;
@@ -33,9 +34,10 @@ final class Managers {
   }
 
   static DataSource agroal(Server server, TransactionManager narayana) throws SQLException {
+    Class<?> driver = server.isMySql() ? MysqlXADataSource.class : PGXADataSource.class;
     return AgroalDataSource.from(new AgroalDataSourceConfigurationSupplier().connectionPoolConfiguration(pool -> pool.maxSize(POOL_SIZE)
         .transactionIntegration(new NarayanaTransactionIntegration(narayana, new TransactionSynchronizationRegistryImple()))
-        .connectionFactoryConfiguration(factory -> factory.connectionProviderClass(PGXADataSource.class).jdbcUrl(server.jdbcUrl()))));
+        .connectionFactoryConfiguration(factory -> factory.connectionProviderClass(driver).jdbcUrl(server.jdbcUrl()))));
   }
 
   static DataSource hikari(Server server) {
