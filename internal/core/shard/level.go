@@ -35,8 +35,13 @@ func (s *Shard) checkLevel(command []byte) *reason.Error {
 	if needs <= s.st.Level() {
 		return nil
 	}
+	return UpgradePending(needs, s.st.Level())
+}
+
+// UpgradePending returns the error for a request that needs a higher level than the log has.
+func UpgradePending(needs, has uint32) *reason.Error {
 	err := reason.New(reason.UpgradePending, "upgrade every node of the cluster, then try again",
-		"the request needs log level %d, but the log stays at level %d until every node is upgraded", needs, s.st.Level())
+		"the request needs log level %d, but the log stays at level %d until every node is upgraded", needs, has)
 	err.RetryAfterMs = 1000
 	return err
 }
