@@ -79,8 +79,10 @@ kill-postgres: ## MINUTES of kills while money moves between two databases
 kill-sdks: ## MINUTES of kills while money moves between all four languages
 	$(SDKTEST) -timeout 0 -v -run TestTransfer -transfer.duration $(MINUTES)m
 
-kill-joint: ## MINUTES of kills and pauses while Java pods make joint commits in three databases
-	$(GOTEST) $(DEEP) $(SDKS) -timeout 0 -v -run TestJointTransfer -joint.duration $(MINUTES)m
+kill-joint: ## MINUTES of kills and pauses while Java pods make joint commits in PostgreSQL and MySQL databases
+	$(if $(ASSENT_TEST_MYSQL),,@scripts/install-test-deps.sh servers)
+	ASSENT_TEST_MYSQL=$(or $(ASSENT_TEST_MYSQL),$(CURDIR)/bin/servers/mysql-8.4) \
+		$(GOTEST) $(DEEP) $(SDKS) -timeout 0 -v -run TestJointTransfer -joint.duration $(MINUTES)m
 
 history: ## SESSIONS simulated histories, then a real one with HISTORY_SECONDS of kills
 	$(GOTEST) $(SIM)/sessions -timeout 0 -v -run 'TestSessions$$' -seed $(or $(FIRST_SEED),0) -seeds $(SESSIONS)

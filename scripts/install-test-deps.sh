@@ -173,8 +173,8 @@ deploy)
 	;;
 servers)
 	install_conda servers/postgresql-18 postgresql=18
-	install_conda servers/mysql-8.4 mysql-server=8.4
-	install_conda servers/mysql-9 mysql-server=9.6
+	install_conda servers/mysql-8.4 mysql-server=8.4 mysql-client=8.4
+	install_conda servers/mysql-9 mysql-server=9.6 mysql-client=9.6
 	install_conda servers/valkey valkey-server=9.1
 	install_conda servers/rabbitmq-4 rabbitmq-server=4.2
 	ASSENT_TEST_KAFKA=$root/bin/servers/kafka-3.9 "$root/scripts/install-kafka.sh" 3.9.1

@@ -43,10 +43,11 @@ run_part() {
 		run -tags deep ./internal/test/support/mysqltest
 		run ./internal/agent/mysql ./internal/test/transitions
 		run ./participant ./internal/test/integration/reservations ./internal/test/integration/local ./internal/test/integration/plaintx -run MySQL
-		run ./internal/test/integration/joint -run 'MySQL|CleanUpOfMarks'
+		run ./internal/test/integration/joint -run 'AndMySQL|CleanUpOfMarks'
 		run ./internal/declare -run WithServer
 		run -tags integration,deep ./internal/test/e2e -run '^Test(DatabaseFailover|DatabaseRestore|LocalCommitsStayAtomic)/mysql'
-		run_tagged ./internal/test/integration/own ./internal/test/integration/guards ./internal/test/integration/plainsql ./examples/conformance/client ./internal/test/integration/sdks -run '^TestMySQL'
+		run_tagged ./internal/test/integration/own ./internal/test/integration/guards ./internal/test/integration/plainsql ./examples/conformance/client ./internal/test/integration/sdks \
+			./internal/test/integration/joint ./internal/test/e2e -run '^TestMySQL' -skip '^TestMySQLGuide$'
 		run ./internal/test/e2e -run 'TestShopDatabases$'
 		;;
 	valkey)

@@ -22,15 +22,15 @@ type jointOperator struct {
 }
 
 // startJointOperator starts a node and both agents, and probes the databases.
-func startJointOperator(ctx context.Context, t *testing.T) (o *jointOperator, orders, ledger *child) {
-	o = &jointOperator{newJointPair(ctx, t), serve(ctx, t, build(t), filepath.Join(t.TempDir(), "node"))}
+func startJointOperator(ctx context.Context, t *testing.T, server jointServer) (o *jointOperator, orders, ledger *child) {
+	o = &jointOperator{newJointPair(ctx, t, server), serve(ctx, t, build(t), filepath.Join(t.TempDir(), "node"))}
 	orders, ledger = o.startAgent(t, "orders"), o.startAgent(t, "ledger")
 	o.join(t, jointtest.NewPod(t, o.node.URL))
 	return o, orders, ledger
 }
 
 func (o *jointOperator) startAgent(t *testing.T, name string) *child {
-	return startDeclaredAgent(t, t.TempDir(), "postgres", name, o.server.DSN(name), "operations: {}", o.node.URL)
+	return startDeclaredAgent(t, t.TempDir(), o.server.kind, name, o.server.dsn(name), "operations: {}", o.node.URL)
 }
 
 func (o *jointOperator) run(ctx context.Context, t *testing.T, line string, succeeds bool, says ...string) {
@@ -48,20 +48,24 @@ func (o *jointOperator) run(ctx context.Context, t *testing.T, line string, succ
 
 // on returns a command of `assent agent` for a database.
 func (o *jointOperator) on(database, line string) string {
-	return "agent " + line + " --coordinator " + o.node.URL + " --dsn " + o.server.DSN(database)
+	return "agent " + line + " --coordinator " + o.node.URL + " --kind " + o.server.kind + " --dsn " + o.server.dsn(database)
+}
+
+func TestRebindEndsJointCommitsAsTheirChecksSay(t *testing.T) {
+	t.Parallel()
+	rebindEndsJointCommits(t, postgreSQLForJointCommits(t))
 }
 
 // The cluster is lost while each database has branches that the other decides.
-func TestRebindEndsJointCommitsAsTheirChecksSay(t *testing.T) {
-	t.Parallel()
+func rebindEndsJointCommits(t *testing.T, server jointServer) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	o, orders, ledger := startJointOperator(ctx, t)
+	o, orders, ledger := startJointOperator(ctx, t, server)
 	orders.kill()
 	ledger.kill()
 	o.node.Kill()
 	atLedger, atOrders := o.abandon(ctx, t, o.orders, o.ledger), o.abandon(ctx, t, o.ledger, o.orders)
-	decided := testkit.Value(o.server.Query(ctx, "ledger", "SELECT txn FROM assent_local.decision WHERE scope LIKE '%-%'"))(t)
+	decided := testkit.Value(server.query(ctx, "ledger", "SELECT txn FROM "+server.marks+" WHERE scope LIKE '%-%'"))(t)
 	o.node = serve(ctx, t, build(t), filepath.Join(t.TempDir(), "node"))
 
 	o.run(ctx, t, o.on("orders", "rebind --dry-run"), true, "JOINT COMMIT", atOrders, decided, "has decided local commits or joint commits")
@@ -87,9 +91,13 @@ func TestRebindEndsJointCommitsAsTheirChecksSay(t *testing.T) {
 
 func TestServiceStaysWhileAJointCommitNeedsIt(t *testing.T) {
 	t.Parallel()
+	serviceStaysWhileAJointCommitNeedsIt(t, postgreSQLForJointCommits(t))
+}
+
+func serviceStaysWhileAJointCommitNeedsIt(t *testing.T, server jointServer) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	o, orders, ledger := startJointOperator(ctx, t)
+	o, orders, ledger := startJointOperator(ctx, t, server)
 	remove := "service delete --url " + o.node.URL + " "
 	orders.kill()
 	undecided := o.abandon(ctx, t, o.orders, o.ledger)

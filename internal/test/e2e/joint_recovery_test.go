@@ -17,33 +17,52 @@ import (
 	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
+// jointServer is the server of a jointPair.
+type jointServer struct {
+	kind, driver string // of its agents, and for sql.Open
+	dsn          func(database string) string
+	query        func(ctx context.Context, database string, statements ...string) (string, error)
+	home         string // a database that exists
+	marks        string // the table
+	listPrepared string
+	join         func(jointtest.Pod, testing.TB, string, *sql.DB) jointtest.Database
+}
+
+func postgreSQLForJointCommits(t *testing.T) jointServer {
+	server := pgtest.Start(t)
+	return jointServer{
+		kind: "postgres", driver: "pgx", dsn: server.DSN, query: server.Query, home: "postgres",
+		marks: "assent_local.decision", listPrepared: "SELECT gid FROM pg_prepared_xacts", join: jointtest.Pod.Join,
+	}
+}
+
 // jointPair is two databases in which a pod abandons joint commits. Their names are those of their services.
 type jointPair struct {
-	server         *pgtest.Cluster
+	server         jointServer
 	orders, ledger jointtest.Database
 	decided        map[string]bool // by the key of the row that the commit inserts
 }
 
-func newJointPair(ctx context.Context, t *testing.T) *jointPair {
-	p := &jointPair{server: pgtest.Start(t), decided: map[string]bool{}}
+func newJointPair(ctx context.Context, t *testing.T, server jointServer) *jointPair {
+	p := &jointPair{server: server, decided: map[string]bool{}}
 	for name, d := range map[string]*jointtest.Database{"orders": &p.orders, "ledger": &p.ledger} {
-		testkit.NoError(t, p.server.SQL(ctx, "postgres", "CREATE DATABASE "+name))
-		testkit.NoError(t, p.server.SQL(ctx, name, "CREATE TABLE entry (id text PRIMARY KEY)"))
-		d.Service, d.DB = name, testkit.Value(sql.Open("pgx", p.server.DSN(name)))(t)
+		testkit.Value(server.query(ctx, server.home, "CREATE DATABASE "+name))(t)
+		testkit.Value(server.query(ctx, name, "CREATE TABLE entry (id varchar(36) PRIMARY KEY)"))(t)
+		d.Service, d.DB = name, testkit.Value(sql.Open(server.driver, server.dsn(name)))(t)
 		t.Cleanup(func() { d.DB.Close() })
 	}
 	return p
 }
 
 func (p *jointPair) join(t *testing.T, pod jointtest.Pod) {
-	p.orders, p.ledger = pod.Join(t, "orders", p.orders.DB), pod.Join(t, "ledger", p.ledger.DB)
+	p.orders, p.ledger = p.server.join(pod, t, "orders", p.orders.DB), p.server.join(pod, t, "ledger", p.ledger.DB)
 }
 
 // abandon leaves one branch prepared whose commit is decided, and one whose commit is not. It returns the id of the latter.
 func (p *jointPair) abandon(ctx context.Context, t *testing.T, decider, branch jointtest.Database) (undecided string) {
 	for _, decided := range []bool{true, false} {
 		key := assent.NewID()
-		c := jointtest.Begin(t, "READ COMMITTED", "INSERT INTO entry VALUES ('"+key+"')", decider, branch)
+		c := jointtest.New(decider, branch).Begin(t, "READ COMMITTED", "INSERT INTO entry VALUES ('"+key+"')")
 		testkit.NoError(t, c.Prepare(ctx, branch))
 		if decided {
 			testkit.NoError(t, c.Decide(ctx))
@@ -57,24 +76,30 @@ func (p *jointPair) abandon(ctx context.Context, t *testing.T, decider, branch j
 func (p *jointPair) awaitRecovery(ctx context.Context, t *testing.T) {
 	t.Helper()
 	testkit.AwaitContext(ctx, t, "no branch is prepared", func() bool {
-		return testkit.Value(p.server.Query(ctx, "postgres", "SELECT count(*) FROM pg_prepared_xacts"))(t) == "0"
+		return testkit.Value(p.server.query(ctx, p.server.home, p.server.listPrepared))(t) == ""
 	})
 	for key, decided := range p.decided {
 		for _, name := range []string{"orders", "ledger"} {
-			expectRows(ctx, t, p.server, name, "SELECT count(*) FROM entry WHERE id = '"+key+"'", map[bool]string{true: "1", false: "0"}[decided])
+			if found := testkit.Value(p.server.query(ctx, name, "SELECT id FROM entry WHERE id = '"+key+"'"))(t) != ""; found != decided {
+				t.Errorf("%s has the row %s: %t, want %t", name, key, found, decided)
+			}
 		}
 	}
 }
 
-// The backup predates the joint commits, and the pod makes them while no node runs. The agents run inside the node.
 func TestRestoredClusterRecoversJointCommits(t *testing.T) {
 	t.Parallel()
+	restoredClusterRecoversJointCommits(t, postgreSQLForJointCommits(t))
+}
+
+// The backup predates the joint commits, and the pod makes them while no node runs. The agents run inside the node.
+func restoredClusterRecoversJointCommits(t *testing.T, server jointServer) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	binary, dir, p := build(t), t.TempDir(), newJointPair(ctx, t)
+	binary, dir, p := build(t), t.TempDir(), newJointPair(ctx, t, server)
 	config, backup, restored := filepath.Join(dir, "assent.yaml"), filepath.Join(dir, "backup"), filepath.Join(dir, "restored")
-	replaceFile(t, config, fmt.Sprintf("agents:\n  - postgres: {service: orders, dsn: %q}\n  - postgres: {service: ledger, dsn: %q}\n",
-		p.server.DSN("orders"), p.server.DSN("ledger")))
+	replaceFile(t, config, fmt.Sprintf("agents:\n  - %s: {service: orders, dsn: %q}\n  - %s: {service: ledger, dsn: %q}\n",
+		server.kind, server.dsn("orders"), server.kind, server.dsn("ledger")))
 	node := serve(ctx, t, binary, filepath.Join(dir, "first"), "--shards", "3", "--config", config)
 	p.join(t, jointtest.NewPod(t, node.URL))
 	command(ctx, t, binary, "", "backup", "--out", backup, "--url", node.URL)

@@ -40,11 +40,6 @@ func TestCleanUpOfMarks(t *testing.T) {
 		}
 	})
 	t.Run("a listing covers all clusters", func(t *testing.T) { s.listsAllClusters(t, a, b) })
-	t.Run("an agent that sends no listing has not sent an empty one", func(t *testing.T) {
-		if l := s.list(t, my); l.Complete || !strings.Contains(l.Error, "no instance of its agent supports") {
-			t.Errorf("the listing is %+v", l)
-		}
-	})
 	t.Run("a listing needs the primary and its standby", s.listingAwaitsStandby)
 }
 
@@ -102,8 +97,9 @@ func (s *system) list(t *testing.T, d *database) (l rest.JointListing) {
 func (s *system) marksOutliveBranches(t *testing.T, decider, b, c *database) {
 	var entries []*entry
 	for _, skew := range []time.Duration{-24 * time.Hour, 0, 24 * time.Hour} {
-		e := begin(t, readCommitted, decider, b, c)
+		e := newEntry(decider, b, c)
 		e.ID = txnid.Floor(uint64(time.Now().Add(skew).UnixMilli())).String()
+		e.begin(t, readCommitted)
 		for _, branch := range e.Branches {
 			testkit.NoError(t, e.Prepare(t.Context(), branch))
 		}
@@ -187,9 +183,9 @@ func (s *system) agentDown(t *testing.T, decider, b, down *database) {
 }
 
 func (s *system) listsAllClusters(t *testing.T, decider, b *database) {
-	own, foreign := prepared(t, decider, b), begin(t, readCommitted, decider, b)
+	own, foreign := prepared(t, decider, b), newEntry(decider, b)
 	foreign.Decider.Cluster = strings.Repeat("c", 32)
-	testkit.NoError(t, foreign.Prepare(t.Context(), b.Database))
+	testkit.NoError(t, foreign.begin(t, readCommitted).Prepare(t.Context(), b.Database))
 	if l := s.list(t, b); !l.Complete || !slices.Equal(l.Transactions, slices.Sorted(slices.Values([]string{own.ID, foreign.ID}))) {
 		t.Errorf("the listing is %+v, want %s and %s", l, own.ID, foreign.ID)
 	}

@@ -178,3 +178,17 @@ func (s *system) wrongSetups(t *testing.T, other *database) {
 		}
 	}
 }
+
+func (s *system) mariaDBNeverPrepares(t *testing.T, d *database) {
+	_, _, err := s.pod.ProbeXA(t.Context(), d.Service, d.DB)
+	wantState(t, err, "42000", "assent_v1_probe_xa does not exist")
+	asBranch := d.Database
+	asBranch.Qualifier = strings.Repeat("a", 32)
+	check := testkit.Value(s.pod.Check(t.Context(), asBranch, assent.NewID(), true))(t)
+	if check.Cause != joint.Unsupported || !strings.Contains(check.Explanation, "MariaDB cannot prepare") {
+		t.Errorf("the check of the probe is %+v", check)
+	}
+	if l := s.list(t, d); l.Complete || !strings.Contains(l.Error, "no instance of its agent supports") {
+		t.Errorf("an agent that sends no listing counts as having sent %+v", l)
+	}
+}

@@ -85,7 +85,7 @@ func (s *system) stopsAtEveryStep(t *testing.T, level string, withLocalCommit bo
 
 // resume takes the remaining steps, and checks what the pod learns.
 func (p *stoppedPod) resume(t *testing.T, committed bool) {
-	const undefinedObject = "42704" // an agent has ended the branch
+	const undefinedObject, unknownXID = "42704", "XAE04" // an agent has ended the branch
 	for step := p.before; step <= decide; step++ {
 		if err := p.take(t, step); step < decide || committed {
 			testkit.NoError(t, err)
@@ -94,8 +94,11 @@ func (p *stoppedPod) resume(t *testing.T, committed bool) {
 		}
 	}
 	for _, b := range p.Branches {
-		if err := p.Finish(t.Context(), b, committed); sqlState(err) != undefinedObject {
+		if err := p.Finish(t.Context(), b, committed); sqlState(err) != undefinedObject && sqlState(err) != unknownXID {
 			testkit.NoError(t, err)
+		}
+		if b.Qualifier != "" { // MySQL cannot tell how a branch has ended
+			continue
 		}
 		if status := testkit.Value(p.Status(t.Context(), b))(t); status != map[bool]string{true: "committed", false: "aborted"}[committed] {
 			t.Errorf("paused before step %d: the branch at %s is %s", p.before, b.Service, status)

@@ -70,6 +70,9 @@ func TestJointCommitsOnPostgreSQLAndMySQL(t *testing.T) {
 	t.Run("the guard of the marks' table", func(t *testing.T) { s.marksGuard(t, a) })
 	t.Run("deferred constraints precede the mark", func(t *testing.T) { s.deferredConstraints(t, a, b) })
 	t.Run("the MySQL guard", func(t *testing.T) { s.mySQLGuard(t, my) })
+	if my.mariaDB {
+		t.Run("MariaDB never prepares", func(t *testing.T) { s.mariaDBNeverPrepares(t, my) })
+	}
 	t.Run("a probe finds a wrong setup", func(t *testing.T) { s.wrongSetups(t, a) })
 	t.Run("two schemas share a database", s.twoSchemas)
 	t.Run("behind a pooler", s.behindPooler)
@@ -89,8 +92,10 @@ type system struct {
 // database is a database with an agent, which a pod has probed.
 type database struct {
 	jointtest.Database
-	agent *agent.Server
-	mySQL bool
+	agent     *agent.Server
+	mySQL     bool
+	mariaDB   bool
+	stopAgent func()
 
 	agentPath, podPath *proxytest.Proxy // lead to the server
 	frozen             atomic.Bool      // the agent gets no response from the server
@@ -144,9 +149,12 @@ func (d *database) open(t *testing.T, dsn string) *sql.DB {
 }
 
 func (s *system) mySQL(t *testing.T, service string) *database {
-	server := mysqltest.Start(t, mysqltest.Options{})
+	return s.decidingMySQL(t, service, mysqltest.Start(t, mysqltest.Options{}))
+}
+
+func (s *system) decidingMySQL(t *testing.T, service string, server *mysqltest.Server) *database {
 	name := server.Database(t)
-	d := &database{mySQL: true, podPath: proxytest.New(t, server.Address)}
+	d := &database{mySQL: true, mariaDB: server.MariaDB, podPath: proxytest.New(t, server.Address)}
 	db := testkit.Value(sql.Open("mysql", "root@tcp("+d.podPath.Address+")/"+name))(t)
 	t.Cleanup(func() { db.Close() })
 	s.join(t, d, service, db, &mysql.Settings{DSN: server.DSN(name)})
@@ -156,20 +164,29 @@ func (s *system) mySQL(t *testing.T, service string) *database {
 // join starts the agent of d, and probes d.
 func (s *system) join(t *testing.T, d *database, service string, db *sql.DB, opener agent.Opener) {
 	testkit.Value(db.ExecContext(t.Context(), createEntries))(t)
+	s.startAgent(t, d, service, opener)
+	d.Database = s.pod.Join(t, service, db)
+}
+
+func (s *system) startAgent(t *testing.T, d *database, service string, opener agent.Opener) {
 	settings := &agent.Settings{Service: service, Listen: "127.0.0.1:0", Coordinator: s.URL, Database: opener, JointInterval: 20 * time.Millisecond}
 	settings.JointMarksInterval = s.marksInterval
-	d.agent = testkit.Value(agent.Start(t.Context(), settings, &agent.Process{
+	ctx, cancel := context.WithCancel(t.Context())
+	server := testkit.Value(agent.Start(ctx, settings, &agent.Process{
 		Registry: prometheus.NewRegistry(), Logger: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})),
 		Guard: func(h http.Handler, _ string) http.Handler { return h },
 	}))(t)
 	var running sync.WaitGroup
 	running.Go(func() {
-		if err := d.agent.Run(t.Context()); err != nil {
+		if err := server.Run(ctx); err != nil {
 			t.Errorf("the agent of %s: %v", service, err)
 		}
 	})
-	t.Cleanup(running.Wait)
-	d.Database = s.pod.Join(t, service, db)
+	d.agent, d.stopAgent = server, func() {
+		cancel()
+		running.Wait()
+	}
+	t.Cleanup(d.stopAgent)
 }
 
 // recoverUntil lets the agents recover until done.
@@ -184,7 +201,7 @@ func (s *system) recoverUntil(t *testing.T, what string, done func() bool) {
 func (s *system) recoverAll(t *testing.T, databases ...*database) {
 	t.Helper()
 	s.recoverUntil(t, "no branch is prepared", func() bool {
-		return !slices.ContainsFunc(databases, func(d *database) bool { return !d.mySQL && d.prepared(t) > 0 })
+		return !slices.ContainsFunc(databases, func(d *database) bool { return d.prepared(t) > 0 })
 	})
 }
 
@@ -201,9 +218,21 @@ func (d *database) count(t *testing.T, from string) (n int) {
 	return n
 }
 
-func (d *database) prepared(t *testing.T) int {
+func (d *database) prepared(t *testing.T) (n int) {
 	t.Helper()
-	return d.count(t, "pg_prepared_xacts WHERE database = current_database()")
+	if !d.mySQL {
+		return d.count(t, "pg_prepared_xacts WHERE database = current_database()")
+	}
+	rows := testkit.Value(d.DB.QueryContext(t.Context(), "XA RECOVER"))(t)
+	defer rows.Close()
+	for rows.Next() {
+		var data string
+		if testkit.NoError(t, rows.Scan(new(int), new(int), new(int), &data)); d.Qualifier != "" && strings.Contains(data, d.Qualifier) {
+			n++
+		}
+	}
+	testkit.NoError(t, rows.Err())
+	return n
 }
 
 // causeOf returns why the agent cannot end a branch, or "".
@@ -225,12 +254,22 @@ type entry struct {
 
 func begin(t *testing.T, level string, databases ...*database) *entry {
 	t.Helper()
+	return newEntry(databases...).begin(t, level)
+}
+
+func (e *entry) begin(t *testing.T, level string) *entry {
+	t.Helper()
+	e.Begin(t, level, `INSERT INTO entry VALUES ('`+e.key+`')`)
+	return e
+}
+
+func newEntry(databases ...*database) *entry {
 	e := &entry{key: assent.NewID(), databases: databases}
 	var branches []jointtest.Database
 	for _, d := range databases[1:] {
 		branches = append(branches, d.Database)
 	}
-	e.Commit = jointtest.Begin(t, level, `INSERT INTO entry VALUES ('`+e.key+`')`, databases[0].Database, branches...)
+	e.Commit = jointtest.New(databases[0].Database, branches...)
 	return e
 }
 

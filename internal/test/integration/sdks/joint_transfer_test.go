@@ -34,9 +34,9 @@ const (
 	longFault = 12 * time.Second
 )
 
-// TestJointTransfer has two Java pods move money between two PostgreSQL databases and one of the MySQL family, with joint
-// commits. Meanwhile pods, agents, nodes and database servers are killed and paused, up to two at a time. The pods list the
-// databases in opposite orders, so each database decides some transfers.
+// TestJointTransfer has two Java pods move money between two PostgreSQL databases and one on MariaDB, with joint commits. With
+// MySQL in place of MariaDB, there are three such databases on two servers. Meanwhile pods, agents, nodes and database servers
+// are killed and paused, up to two at a time. The pods list the databases in opposite orders, so their deciders differ.
 func TestJointTransfer(t *testing.T) {
 	s := startJointSystem(t)
 	l := startPlannedLoad(t, s.pods, s.randomTransfer)
@@ -65,6 +65,7 @@ type jointSystem struct {
 	*system
 	pods       []*site
 	countMarks []func(context.Context) (string, error) // of joint commits, for each site
+	withXA     bool                                    // some MySQL databases prepare
 
 	mu          sync.Mutex
 	withMessage map[string]bool            // the transfers that send one
@@ -83,16 +84,23 @@ func startJointSystem(t *testing.T) *jointSystem {
 			return added.postgres.Query(ctx, "postgres", fmt.Sprintf(marks, "assent_local.decision"))
 		})
 	}
+	addMySQL := func(name string, server *mysqltest.Server) {
+		database := createMySQLBank(t, server)
+		s.startAgent(t, dir, name, server.DSN(database), "mysql")
+		s.sites = append(s.sites, &site{name: name, read: func(ctx context.Context, t *testing.T) ledger {
+			return readMySQL(ctx, t, server, database, name)
+		}})
+		databases = append(databases, name+"-db=mysql://root@"+server.Address+"/"+database)
+		s.countMarks = append(s.countMarks, func(ctx context.Context) (string, error) {
+			return server.Query(ctx, database, fmt.Sprintf(marks, "assent_v1_decision"))
+		})
+	}
 	server := s.startMySQL(t, mysqltest.Options{})
-	database := createMySQLBank(t, server)
-	s.startAgent(t, dir, "stock", server.DSN(database), "mysql")
-	s.sites = append(s.sites, &site{name: "stock", read: func(ctx context.Context, t *testing.T) ledger {
-		return readMySQL(ctx, t, server, database, "stock")
-	}})
-	databases = append(databases, "stock-db=mysql://root@"+server.Address+"/"+database)
-	s.countMarks = append(s.countMarks, func(ctx context.Context) (string, error) {
-		return server.Query(ctx, database, fmt.Sprintf(marks, "assent_v1_decision"))
-	})
+	addMySQL("stock", server)
+	if s.withXA = !server.MariaDB; s.withXA {
+		addMySQL("credit", server)
+		addMySQL("depot", s.startMySQL(t, mysqltest.Options{Binlog: true}))
+	}
 	s.startMail(t)
 	for _, name := range []string{"pod-1", "pod-2"} {
 		program := &localserver.Process{Command: append([]string{scriptPath(t, "java", "relay.sh"), "--joint"}, databases...)}
@@ -129,7 +137,7 @@ func (s *jointSystem) receive(transfer, key string) {
 	s.received[transfer][key] = true
 }
 
-// randomTransfer is a plan. Half of the transfers use all databases, a third send a message, and a tenth overdraw an account.
+// randomTransfer is a plan. A transfer uses at least two databases. A third send a message, and a tenth overdraw an account.
 // The legs keep the order of the sites, so that no deadlock spans databases.
 func (s *jointSystem) randomTransfer(id string, _ int) (transfer, any) {
 	type posting struct {
@@ -137,7 +145,7 @@ func (s *jointSystem) randomTransfer(id string, _ int) (transfer, any) {
 		Account int    `json:"account"`
 		Amount  int64  `json:"amount"`
 	}
-	used := rand.Perm(len(s.sites))[rand.IntN(2):]
+	used := rand.Perm(len(s.sites))[rand.IntN(len(s.sites)-1):]
 	slices.Sort(used)
 	tr, postings := transfer{id: id, legs: make([]leg, len(s.sites))}, []posting{}
 	for i, g := range randomTransfer(id, len(used), 0).legs {
@@ -160,7 +168,7 @@ func (s *jointSystem) disturbAtRandom(t *testing.T, l *load) (faults int) {
 	for end := time.Now().Add(*jointDuration); ; {
 		for order := dice.Perm(len(s.processes)); len(order) > 0; {
 			rounds := faults / len(s.processes)
-			if rounds > 0 && time.Now().After(end) && (rounds > maxExtraRounds || s.recovered(t) > 0) {
+			if rounds > 0 && time.Now().After(end) && (rounds > maxExtraRounds || s.hasRecovered(t)) {
 				return faults
 			}
 			victims := order[:min(1+dice.IntN(2), len(order))]
@@ -231,23 +239,33 @@ func (s *jointSystem) audit(t *testing.T, transfers []transfer) (problems []stri
 	return problems
 }
 
-// recovered counts the branches that the agents have ended.
-func (s *jointSystem) recovered(t *testing.T) (recovered int) {
+// recovered counts the branches that the agents have ended, and how many of them MySQL had prepared.
+func (s *jointSystem) recovered(t *testing.T) (all, xa int) {
 	for _, file := range s.agentLogs {
-		recovered += strings.Count(string(testkit.Value(os.ReadFile(file))(t)), "recovered a branch of a joint commit")
+		for line := range strings.Lines(string(testkit.Value(os.ReadFile(file))(t))) {
+			if strings.Contains(line, "recovered a branch of a joint commit") {
+				all, xa = all+1, xa+strings.Count(line, `"digest `)
+			}
+		}
 	}
-	return recovered
+	return all, xa
+}
+
+func (s *jointSystem) hasRecovered(t *testing.T) bool {
+	all, xa := s.recovered(t)
+	return xa > 0 || all > 0 && !s.withXA
 }
 
 // wantConclusive fails if the run has not reached what it is meant to test.
 func (s *jointSystem) wantConclusive(t *testing.T, transfers []transfer) {
-	outcomes, recovered := map[outcome]int{}, s.recovered(t)
+	outcomes := map[outcome]int{}
+	recovered, xa := s.recovered(t)
 	for _, tr := range transfers {
 		outcomes[tr.outcome]++
 	}
-	t.Logf("%d transfers were reported as committed, %d as aborted and %d as unknown; %d sent a message; the agents recovered %d branches",
-		outcomes[committed], outcomes[aborted], outcomes[unknown], len(s.received), recovered)
-	if outcomes[aborted] == 0 || len(s.received) == 0 || recovered == 0 {
+	t.Logf("%d transfers were reported as committed, %d as aborted and %d as unknown; %d sent a message; the agents recovered %d branches, %d on MySQL",
+		outcomes[committed], outcomes[aborted], outcomes[unknown], len(s.received), recovered, xa)
+	if outcomes[aborted] == 0 || len(s.received) == 0 || !s.hasRecovered(t) {
 		t.Error("the run is inconclusive: give it more time")
 	}
 }

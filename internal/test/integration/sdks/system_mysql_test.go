@@ -17,7 +17,7 @@ import (
 func (s *system) startMySQL(t *testing.T, options mysqltest.Options) *mysqltest.Server {
 	server := mysqltest.Start(t, options)
 	s.processes = append(s.processes, process{
-		"MySQL", func(context.Context) error { return server.Restart() }, server.Kill, server.Running, server.Log, server.Signal,
+		"MySQL at " + server.Address, func(context.Context) error { return server.Restart() }, server.Kill, server.Running, server.Log, server.Signal,
 	})
 	return server
 }

@@ -78,11 +78,7 @@ func (m *moves) application(s state) {
 			m.add("the application's check says no", m.check(s).then(obeyNo))
 		}
 	case obeyNo:
-		s = s.finish(0, aborted)
-		if s.told = s.work[0]; m.variant == NoIsReported { // s.work[0] is what pg_xact_status returns
-			s.told = aborted
-		}
-		m.addFor(0, "the application rolls back, and reports", s.then(rollBackBranch).nextBranch(gone))
+		m.obeyNo(s)
 	case commitBranch:
 		m.addFor(s.branch, "the application commits", s.finish(s.branch, committed).nextBranch(gone))
 	case rollBackBranch:
@@ -91,6 +87,21 @@ func (m *moves) application(s state) {
 		return
 	}
 	m.add("the application dies", s.then(gone))
+}
+
+func (m *moves) obeyNo(s state) {
+	b, t := s.branch, s.finish(s.branch, aborted)
+	if m.variant == OnMySQL || m.variant == UnknownXIDIsReported {
+		if s.work[b] == prepared || m.variant == UnknownXIDIsReported {
+			t.told = aborted
+		}
+		m.addFor(b, "the application runs XA ROLLBACK", t.nextBranch(gone))
+		return
+	}
+	if t.told = t.work[b]; m.variant == NoIsReported { // t.work[b] is what pg_xact_status returns
+		t.told = aborted
+	}
+	m.addFor(b, "the application rolls back, and reports", t.then(rollBackBranch).nextBranch(gone))
 }
 
 func (m *moves) prepare(s state) {
@@ -153,6 +164,15 @@ func (m *moves) servers(s state) {
 			t.latePrepare[b] = false
 			m.addFor(b, "the late PREPARE arrives", t)
 		}
+		if m.variant == OnMariaDB && s.work[b] == prepared {
+			t, event := s, "a restart brings the XID back"
+			if t.hidden[b] = !s.hidden[b]; t.hidden[b] {
+				event = "another session's XA COMMIT only removes the XID"
+			}
+			if s.hidden[b] || s.rulings[b] == committed {
+				m.addFor(b, event, t)
+			}
+		}
 		m.addFor(b, "the database replicates", s.replicateBranch(b))
 		if !s.failedOver {
 			t := s.withWork(b, s.workStandby[b])
@@ -192,7 +212,7 @@ func (m *moves) cleanUp(s state) {
 
 func (m *moves) listBranches(s state) {
 	for b := range uint8(branches) {
-		if s.work[b] == prepared && m.variant != ListingFromCopy {
+		if s.work[b] == prepared && !s.hidden[b] && m.variant != ListingFromCopy {
 			continue
 		}
 		t := m.awaitBranch(s, b)

@@ -72,6 +72,7 @@ type state struct {
 	decider, deciderStandby decider
 	work, workStandby       [branches]status
 	failedOver              bool
+	hidden                  [branches]bool // the branch is prepared, but MariaDB has lost its XID
 
 	latePrepare [branches]bool // the statement is still on its way
 	lateCommit  bool
@@ -108,7 +109,7 @@ func (s state) withWork(branch uint8, to status) state {
 
 // finish runs COMMIT PREPARED or ROLLBACK PREPARED, which changes nothing unless the branch is prepared.
 func (s state) finish(branch uint8, outcome status) state {
-	if s.work[branch] != prepared {
+	if s.work[branch] != prepared || s.hidden[branch] {
 		return s
 	}
 	return s.withWork(branch, outcome)

@@ -34,7 +34,8 @@ func NewPod(t testing.TB, url string) Pod {
 // Database is a database that a pod has probed. A DB for PostgreSQL must use pgx.
 type Database struct {
 	joint.Database
-	DB *sql.DB
+	DB        *sql.DB
+	Qualifier string // set if it is a MySQL database that prepares
 }
 
 func (d Database) isPostgreSQL() bool {
@@ -51,9 +52,13 @@ type Check struct {
 
 // Check runs the check of a joint commit, or with probe that of a probe's mark.
 func (p Pod) Check(ctx context.Context, decider Database, id string, probe bool) (check Check, err error) {
+	xa := ""
+	if probe && decider.Qualifier != "" {
+		xa = `,"xa":true`
+	}
 	status, body, err := testkit.Request{
 		Method: http.MethodPost, URL: p.URL + "/v1/transactions/" + id + "/check",
-		Body: fmt.Sprintf(`{"decided_by":%q,"identity":%q,"probe":%t}`, decider.Service, decider.Identity, probe),
+		Body: fmt.Sprintf(`{"decided_by":%q,"identity":%q,"probe":%t%s}`, decider.Service, decider.Identity, probe, xa),
 	}.Do(ctx)
 	if err != nil {
 		return check, err
@@ -66,13 +71,26 @@ func (p Pod) Check(ctx context.Context, decider Database, id string, probe bool)
 
 // Probe commits the mark of a probe, and runs its check.
 func (p Pod) Probe(ctx context.Context, service string, db *sql.DB) (Database, Check, error) {
-	d, id := Database{Cluster: p.Cluster, Service: service, DB: db}, assent.NewID()
+	return p.probe(ctx, Database{Cluster: p.Cluster, Service: service, DB: db})
+}
+
+// ProbeXA is like Probe, for a MySQL database that prepares.
+func (p Pod) ProbeXA(ctx context.Context, service string, db *sql.DB) (Database, Check, error) {
+	d := Database{Cluster: p.Cluster, Service: service, DB: db}
+	if err := db.QueryRowContext(ctx, `CALL assent_v1_probe_xa('`+p.Cluster+`')`).Scan(&d.Qualifier); err != nil {
+		return d, Check{}, err
+	}
+	return p.probe(ctx, d)
+}
+
+func (p Pod) probe(ctx context.Context, d Database) (Database, Check, error) {
+	id := assent.NewID()
 	statement := `CALL assent_v1_probe_joint('%s', '%s', '%s')`
 	if d.isPostgreSQL() {
 		statement = `SELECT * FROM assent_v1.probe_joint('%s', '%s', '%s', true)`
 	}
 	var digest string
-	if err := db.QueryRowContext(ctx, fmt.Sprintf(statement, id, p.Cluster, service)).Scan(&d.Identity, &digest); err != nil {
+	if err := d.DB.QueryRowContext(ctx, fmt.Sprintf(statement, id, p.Cluster, d.Service)).Scan(&d.Identity, &digest); err != nil {
 		return d, Check{}, err
 	}
 	if digest != d.Digest() {
@@ -83,11 +101,22 @@ func (p Pod) Probe(ctx context.Context, service string, db *sql.DB) (Database, C
 }
 
 // Join repeats the probe of a database until it passes.
-func (p Pod) Join(t testing.TB, service string, db *sql.DB) (d Database) {
+func (p Pod) Join(t testing.TB, service string, db *sql.DB) Database {
+	t.Helper()
+	return join(t, service, db, p.Probe)
+}
+
+// JoinXA is like Join, for a MySQL database that prepares.
+func (p Pod) JoinXA(t testing.TB, service string, db *sql.DB) Database {
+	t.Helper()
+	return join(t, service, db, p.ProbeXA)
+}
+
+func join(t testing.TB, service string, db *sql.DB, probe func(context.Context, string, *sql.DB) (Database, Check, error)) (d Database) {
 	t.Helper()
 	testkit.Eventually(t, func() (err error) {
 		var check Check
-		if d, check, err = p.Probe(t.Context(), service, db); err == nil && check.Ruling != localcommit.MustCommit {
+		if d, check, err = probe(t.Context(), service, db); err == nil && check.Ruling != localcommit.MustCommit {
 			return fmt.Errorf("the probe of %s: %+v", service, check)
 		}
 		return err
@@ -105,17 +134,25 @@ type Commit struct {
 	xids  map[Database]string
 }
 
+// New returns a commit that has not begun. An XID is fixed by Begin, so a test must change the fields before that.
+func New(decider Database, branches ...Database) *Commit {
+	return &Commit{ID: assent.NewID(), Decider: decider, Branches: branches, conns: map[Database]*sql.Conn{}, xids: map[Database]string{}}
+}
+
 // Begin opens a transaction in each database, and runs work in it. level is an isolation level, as in "READ COMMITTED".
 // The pod dies at the latest when the test ends.
-func Begin(t testing.TB, level, work string, decider Database, branches ...Database) *Commit {
+func (c *Commit) Begin(t testing.TB, level, work string) *Commit {
 	t.Helper()
-	c := &Commit{ID: assent.NewID(), Decider: decider, Branches: branches, conns: map[Database]*sql.Conn{}, xids: map[Database]string{}}
 	t.Cleanup(c.Die)
-	for _, d := range append([]Database{decider}, branches...) {
+	for _, d := range append([]Database{c.Decider}, c.Branches...) {
 		c.conns[d] = testkit.Value(d.DB.Conn(t.Context()))(t)
 		statements := []string{"BEGIN ISOLATION LEVEL " + level, work}
 		if !d.isPostgreSQL() {
-			statements = []string{"SET TRANSACTION ISOLATION LEVEL " + level, "SET autocommit = 0", "SAVEPOINT assent_begun", work}
+			start := "SAVEPOINT assent_begun"
+			if d != c.Decider {
+				start = "XA START " + c.XID(d).Literal()
+			}
+			statements = []string{"SET TRANSACTION ISOLATION LEVEL " + level, "SET autocommit = 0", start, work}
 		}
 		testkit.NoError(t, c.Exec(t.Context(), d, statements...))
 	}
@@ -137,8 +174,17 @@ func (c *Commit) Name(b Database) joint.Name {
 	return joint.Name{Decider: c.Decider.Database, ID: c.ID, Branch: b.Digest()}
 }
 
-// Prepare runs the guard and PREPARE TRANSACTION at b.
+// XID is like Name, for MySQL.
+func (c *Commit) XID(b Database) joint.XID {
+	name := joint.Name{Decider: joint.Database{Cluster: c.Decider.Cluster}, DeciderDigest: c.Decider.Digest(), ID: c.ID, Branch: b.Digest()}
+	return joint.XID{Name: name, Qualifier: b.Qualifier}
+}
+
+// Prepare runs the guard at b, and prepares.
 func (c *Commit) Prepare(ctx context.Context, b Database) error {
+	if xid := c.XID(b).Literal(); !b.isPostgreSQL() {
+		return c.Exec(ctx, b, fmt.Sprintf(`CALL assent_v1_guard_xa('%s', '%s')`, b.Cluster, b.Qualifier), "XA END "+xid, "XA PREPARE "+xid)
+	}
 	script := fmt.Sprintf(`SELECT assent_v1.prepare_joint('%s', '%s', '%s'); PREPARE TRANSACTION '%s'`,
 		b.Cluster, b.Service, b.Identity, c.Name(b))
 	return c.conns[b].Raw(func(conn any) error {
@@ -181,11 +227,15 @@ func (c *Commit) Finish(ctx context.Context, b Database, commit bool) error {
 	if commit {
 		verb = "COMMIT"
 	}
-	_, err := b.DB.ExecContext(ctx, fmt.Sprintf(`%s PREPARED '%s'`, verb, c.Name(b)))
+	statement := fmt.Sprintf(`%s PREPARED '%s'`, verb, c.Name(b))
+	if !b.isPostgreSQL() {
+		statement = "XA " + verb + " " + c.XID(b).Literal()
+	}
+	_, err := b.DB.ExecContext(ctx, statement)
 	return err
 }
 
-// Status returns how the branch at b has ended: "committed", "aborted" or "in progress".
+// Status returns how the branch at b has ended: "committed", "aborted" or "in progress". Only PostgreSQL can tell.
 func (c *Commit) Status(ctx context.Context, b Database) (status string, err error) {
 	err = b.DB.QueryRowContext(ctx, `SELECT pg_xact_status('`+c.xids[b]+`'::xid8)`).Scan(&status)
 	return status, err

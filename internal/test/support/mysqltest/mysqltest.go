@@ -29,6 +29,8 @@ type Options struct {
 	Binlog bool     // write a binary log, with sync_binlog=1
 	TLS    bool     // offer TLS; see Server.TLS
 	Flags  []string // further flags, which override the defaults
+
+	Default bool // ignore InstallationVariable, and start the installed MariaDB
 }
 
 // Server is one server and its data. The account root has no password.
@@ -56,7 +58,11 @@ func Start(t testing.TB, options Options) *Server {
 
 // New starts a server that several tests share. The caller must call Close.
 func New(options Options) (*Server, error) {
-	server, err := localserver.NewMySQL(context.Background(), localserver.Options{Location: os.Getenv(InstallationVariable)})
+	location := os.Getenv(InstallationVariable)
+	if options.Default {
+		location = ""
+	}
+	server, err := localserver.NewMySQL(context.Background(), localserver.Options{Location: location})
 	if err != nil {
 		return nil, fmt.Errorf("%w: run `make deps`, install Debian's package mariadb-server, or set %s", err, InstallationVariable)
 	}
