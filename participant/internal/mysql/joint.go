@@ -94,7 +94,8 @@ func (j jointXA) scanner(xids *[]joint.XID) (columns []any, visit func()) {
 	var gtridBytes, bqualBytes int
 	var data string
 	return []any{&format, &gtridBytes, &bqualBytes, &data}, func() {
-		if xid, valid := joint.ParseXID(data); valid && format == joint.XAFormat && gtridBytes == joint.GtridBytes && xid.Qualifier == j.qualifier {
+		xid, valid := joint.ParseXID(data)
+		if valid && format == joint.XAFormat && gtridBytes == joint.GtridBytes && xid.Qualifier == j.qualifier {
 			*xids = append(*xids, xid)
 		}
 	}
