@@ -88,7 +88,7 @@ final class Expiry {
     }
     try {
       connection.abort(Runnable::run);
-      connection.rollback(); // whose failure makes the pool evict the connection
+      Sql.rollBack(connection); // whose failure makes the pool evict the connection
     } catch (SQLException | RuntimeException e) {
       Assent.LOG.log(Level.DEBUG, "the connection of a local commit that has run out of time is closed", e);
     }

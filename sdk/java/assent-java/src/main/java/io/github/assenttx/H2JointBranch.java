@@ -58,7 +58,7 @@ final class H2JointBranch extends JointBranch {
     Sql.Reset release = () -> super.close(how);
     try (release) {
       if (sessionsLevel != null) {
-        connection.rollback(); // the only branch has committed by now, if it ever does
+        Sql.rollBack(connection); // the only branch has committed by now, if it ever does
         connection.setTransactionIsolation(sessionsLevel);
       }
     }

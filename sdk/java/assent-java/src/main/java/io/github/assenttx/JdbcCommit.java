@@ -59,7 +59,7 @@ final class JdbcCommit {
       return value;
     }
     local.detach(true);
-    release();
+    release(Objects.requireNonNull(transaction)::close);
     if (marked) {
       local.committed();
     }
@@ -85,12 +85,17 @@ final class JdbcCommit {
     }
   }
 
-  /** The transaction has ended by now, so a failure here says nothing about its outcome. */
   private void release() {
+    JdbcTransaction begun = transaction;
+    if (begun != null) {
+      release(() -> begun.end(LocalTransaction.End.ROLLBACK));
+    }
+  }
+
+  /** The transaction has ended by now, so a failure here says nothing about its outcome. */
+  private static void release(Sql.Reset reset) {
     try {
-      if (transaction != null) {
-        transaction.end(LocalTransaction.End.ROLLBACK);
-      }
+      reset.close();
     } catch (Throwable e) {
       Assent.LOG.log(Level.DEBUG, "cannot reset the connection of a local commit", e);
     }

@@ -24,17 +24,9 @@ record JdbcTransaction(Connection connection, boolean autoCommit) implements Loc
       if (how == End.COMMIT) {
         connection.commit();
       } else {
-        connection.rollback();
+        Sql.rollBack(connection);
       }
       connection.setAutoCommit(autoCommit); // only after a success: it would commit an open transaction
-    }
-  }
-
-  /** Ends a transaction whose only statements may have gone below the pool. On MySQL, that costs one more round trip than {@link #end}. */
-  void rollBack() throws SQLException {
-    try (connection) {
-      Sql.rollBack(connection);
-      connection.setAutoCommit(autoCommit);
     }
   }
 
@@ -49,7 +41,7 @@ record JdbcTransaction(Connection connection, boolean autoCommit) implements Loc
 
   /** Closes the session. The rollback then fails, which makes the pool evict the connection. */
   void discard() throws SQLException {
-    Sql.Reset eviction = this::rollBack;
+    Sql.Reset eviction = () -> end(End.ROLLBACK);
     try (eviction) {
       try {
         connection.abort(Runnable::run);

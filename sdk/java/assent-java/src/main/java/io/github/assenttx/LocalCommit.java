@@ -271,7 +271,7 @@ public final class LocalCommit {
     try {
       // Hibernate may have rolled back and restored autocommit. MySQL's driver would then make the pool evict the connection.
       if (!detached && !connection.getAutoCommit()) {
-        connection.rollback();
+        Sql.rollBack(connection);
       }
     } catch (Throwable e) {
       Assent.LOG.log(Level.DEBUG, "the local transaction has already ended, or ends with its connection", e);
