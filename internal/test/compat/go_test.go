@@ -18,7 +18,11 @@ import (
 )
 
 // goDiffers maps each deliberate break to the words with which the changelog names it.
-var goDiffers = map[string]string{}
+var goDiffers = map[string]string{
+	"assent.Branch.Result: removed":                "`RawResult`",
+	"assent.Branch.Results: removed":               "`RawResults`",
+	"experiments.BatchingSide.TableDepth: removed": "`assent bench --scaling` counts work",
+}
 
 // Programs that were compiled with the Go packages of the previous release compile with today's.
 func TestGoPackagesStayCompatible(t *testing.T) {
