@@ -1,5 +1,6 @@
 package io.github.assenttx;
 
+import java.lang.System.Logger.Level;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.sql.SQLFeatureNotSupportedException;
@@ -42,6 +43,10 @@ final class JointDatabase {
         if (found == Kind.MARIADB && first != this && first.is(Kind.MARIADB)) {
           throw unsupported("only one database may be MariaDB, but " + first.service + " and " + service + " are. MariaDB must decide, "
               + "because it can confirm the commit of a prepared transaction without making it");
+        }
+        if (found == Kind.H2 && kind == null) {
+          Assent.LOG.log(Level.WARNING, service + " is H2, which serves only tests: it has no probe, and a transaction that uses it "
+              + "together with another database fails. In production, set its URL to PostgreSQL, MySQL or MariaDB");
         }
         kind = found;
       }

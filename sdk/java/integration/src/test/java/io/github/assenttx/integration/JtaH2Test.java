@@ -79,7 +79,21 @@ class JtaH2Test {
       assertCause("H2 must be a transaction's only database", assertThrows(RuntimeException.class, () -> sales.sell(1, 7)));
       assertEquals(List.of(), purchases());
       assertEquals(List.of(4), read(stock, "SELECT quantity FROM item WHERE id = 7"));
-      assertEquals(List.of(), log.messages);
+      assertEquals(List.of(), log.messages.stream().filter(message -> !message.contains(" is H2")).toList());
+    }
+  }
+
+  /** Spring Boot falls back to H2 if the URL of a production database is missing. */
+  @Test
+  void startWarnsOnceOfEachDatabase() throws Exception {
+    try (Log log = new Log()) {
+      jta.probe();
+      assertEquals(List.of(1L, 1L), List.of(log.count("orders is H2"), log.count("stock is H2")));
+      jta.probe();
+      jta.begin();
+      sql("orders", "INSERT INTO purchase VALUES (1)");
+      jta.commit();
+      assertEquals(2, log.messages.size());
     }
   }
 
