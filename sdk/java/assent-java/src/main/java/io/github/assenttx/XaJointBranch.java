@@ -21,6 +21,8 @@ import org.jspecify.annotations.Nullable;
  * <p>A pool cannot see an XA transaction. So the session is closed unless the server has confirmed that the transaction has ended.
  */
 final class XaJointBranch extends JointBranch implements JointBranch.Preparing {
+  private static final int READ_ONLY_TRANSACTION = 1792;
+
   /** The XID, as SQL. It names the decider, so it depends on the probes' results at the database's first use. */
   private final String xid;
   /** False if a probe had not passed by then. The branch can then only commit alone. */
@@ -147,12 +149,31 @@ final class XaJointBranch extends JointBranch implements JointBranch.Preparing {
   /** Runs the checks, and everything else that precedes XA PREPARE. */
   void endWork(JointIdentity self) throws SQLException {
     checkRoutines();
-    if (!written) { // MySQL releases the locks of a branch without writes at its prepare. The clean-up deletes this mark like a probe's.
-      Sql.execute(connection, "INSERT INTO " + self.qualify("assent_v1_decision") + " (txn, committed, scope) VALUES ('"
-          + database.assent.get().newId() + "', TRUE, '" + self.scope(List.of()) + "')");
+    if (!written) {
+      keepLocks(self);
     }
     Sql.execute(connection, "CALL " + self.qualify("assent_v1_guard_xa") + "('" + self.cluster() + "', '" + self.qualifier() + "')");
     run("XA END " + xid, Stage.IN_DOUBT);
+  }
+
+  /** MySQL releases the locks of a branch without writes at its prepare, so this writes a mark. The clean-up deletes it like a probe's. */
+  private void keepLocks(JointIdentity self) throws SQLException {
+    try (Sql.Reset _ = allowWrites()) {
+      Sql.execute(connection, "INSERT INTO " + self.qualify("assent_v1_decision") + " (txn, committed, scope) VALUES ('"
+          + database.assent.get().newId() + "', TRUE, '" + self.scope(List.of()) + "')");
+    } catch (SQLException e) {
+      throw e.getErrorCode() != READ_ONLY_TRANSACTION ? e : new SQLException(database.service + " has begun on a read-only connection, "
+          + "but a joint commit must write a row there: make its pool writable, or read it outside the transaction", e.getSQLState(), e);
+    }
+  }
+
+  /** After XA START, the server applies {@link java.sql.Connection#setReadOnly} only to later transactions. The driver does so at once. */
+  private Sql.Reset allowWrites() throws SQLException {
+    if (!connection.isReadOnly()) {
+      return () -> {};
+    }
+    connection.setReadOnly(false);
+    return () -> connection.setReadOnly(true);
   }
 
   /** The guard has verified that the server then detaches the branch from this session. */

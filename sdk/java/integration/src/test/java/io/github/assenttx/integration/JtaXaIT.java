@@ -10,6 +10,7 @@ import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import com.sun.net.httpserver.HttpServer;
 import com.zaxxer.hikari.HikariDataSource;
 import io.github.assenttx.Assent;
 import io.github.assenttx.JtaManager;
@@ -18,6 +19,7 @@ import io.github.assenttx.Operation;
 import jakarta.transaction.RollbackException;
 import jakarta.transaction.Status;
 import jakarta.transaction.SystemException;
+import java.net.URI;
 import java.sql.Connection;
 import java.sql.DriverManager;
 import java.sql.ResultSet;
@@ -52,6 +54,7 @@ class JtaXaIT {
   private static final String POSTGRES = "postgres";
   private static final String MARIA = "maria";
   private static final String DECIDE = "decide_joint";
+  private static final String CLUSTER_HEADER = "Assent-Cluster";
   private static final String SCHEMA = "CREATE TABLE item (id int PRIMARY KEY, n int NOT NULL DEFAULT 0)";
   private static final int LOCK_NOWAIT = 3572;
   private static final AtomicInteger IDS = new AtomicInteger();
@@ -291,6 +294,26 @@ class JtaXaIT {
     useUnprobed(builder(ORDERS, STOCK));
     commit(() -> insert(STOCK, ORDERS));
     assertEquals(List.of(ORDERS, STOCK), stored());
+  }
+
+  @ParameterizedTest
+  @CsvSource({"UNKNOWN_FIELD, xa, true", "UNKNOWN_FIELD, other, false", "INVALID_JSON, xa, false"})
+  void probeAsksToUpgradeANodeThatLacksXa(String reason, String field, boolean upgrade) throws Exception {
+    String cluster = URI.create(fixture.servers.coordinator.url() + "/v1/cluster").toURL().openConnection().getHeaderField(CLUSTER_HEADER);
+    HttpServer node = Web.listen(0);
+    resources.add(() -> node.stop(0));
+    node.createContext("/", exchange -> {
+      exchange.getResponseHeaders().set(CLUSTER_HEADER, cluster);
+      Web.respond(exchange, exchange.getRequestURI().getPath().endsWith("/check") ? 400 : 200, """
+          {"details":[{"domain":"assent","reason":"%s","metadata":{"field":"%s","hint":"remove it"}}]}""".formatted(reason, field));
+    });
+    Assent client = Assent.builder().endpoints(Web.url(node)).build();
+    useUnprobed(JtaManager.builder(() -> client).database(ORDERS, pools.get(ORDERS)).database(STOCK, pools.get(STOCK)));
+    try (Log _ = new Log()) {
+      String problem = jta.probe().get(STOCK).problem();
+      assertEquals(upgrade, problem.contains("upgrade all nodes"), problem);
+      assertEquals(!upgrade, problem.contains("remove it"), problem);
+    }
   }
 
   /** While the decider's kind is unknown, stock takes itself for the decider, and its probe does not cover XA. */
@@ -601,6 +624,31 @@ class JtaXaIT {
     });
     assertEquals(LOCK_NOWAIT, error.get());
     assertEquals(1, database(STOCK).query(lock).size());
+  }
+
+  @Test
+  void readOnlyConnectionTakesPartAndKeepsItsLocks() throws Exception {
+    useOneSession(STOCK, "");
+    String lock = "SELECT id FROM item WHERE id = " + addRow(STOCK) + " FOR UPDATE NOWAIT";
+    AtomicInteger error = new AtomicInteger();
+    pools.get(ORDERS).before(DECIDE, _ -> error.set(assertThrows(SQLException.class, () -> database(STOCK).query(lock)).getErrorCode()));
+    pools.get(STOCK).before("XA END", connection -> assertTrue(connection.isReadOnly()));
+    commit(() -> {
+      jta.dataSource(STOCK).getConnection().setReadOnly(true);
+      query(STOCK, lock);
+      insert(ORDERS);
+    });
+    assertEquals(List.of(ORDERS), stored());
+    assertEquals(LOCK_NOWAIT, error.get());
+  }
+
+  @Test
+  void branchThatBeginsReadOnlyNamesTheCause() throws Exception {
+    useOneSession(STOCK, "").setReadOnly(true);
+    rollsBack("stock has begun on a read-only connection", () -> {
+      query(STOCK, "SELECT count(*) FROM item");
+      insert(ORDERS);
+    });
   }
 
   private boolean stockSeesLaterCommits() throws SQLException {
