@@ -20,7 +20,7 @@ func readingsDifferAfterAWrite(t *testing.T, b *bank) {
 		`CREATE MATERIALIZED VIEW total AS SELECT count(*) FROM account`)
 	differs := func(setup, work string) bool {
 		tx := b.begin(sql.LevelReadCommitted)
-		defer tx.Rollback()
+		defer func() { _ = tx.Rollback() }()
 		var before, after string
 		testkit.Must(tx.ExecContext(t.Context(), setup))
 		testkit.NoError(t, tx.QueryRowContext(t.Context(), writes.PostgreSQL).Scan(&before))

@@ -187,7 +187,7 @@ func drawOrders(d dice, kind orderKind) *scenario {
 			"shop":     {work: ms, decides: true},
 		}
 		failed := all["payments"]
-		switch kind { //nolint:exhaustive // payments fails in the others
+		switch kind {
 		case chargeFails:
 			failed = all["cards"]
 		case deciderFails:
