@@ -13,7 +13,7 @@ BEGIN
 	SELECT MAX(cluster) INTO bound FROM assent_cluster;
 	SELECT MAX(forgotten) INTO agent FROM assent_watermark WHERE shards = -12 AND shard = 0 FOR SHARE;
 	IF agent IS NULL THEN
-		SIGNAL SQLSTATE 'AS005' SET MESSAGE_TEXT = 'no agent can end XA branches here: upgrade the agent, grant it XA_RECOVER_ADMIN, and restart it';
+		SIGNAL SQLSTATE 'AS005' SET MESSAGE_TEXT = 'no agent can end XA branches here: upgrade the agent, grant it XA_RECOVER_ADMIN, and wait a minute';
 	ELSEIF (LEFT(agent, 32) = qualifier
 			AND LOWER(CONVERT(SUBSTRING(agent, 34) USING utf8mb4)) = LOWER(CONVERT(DATABASE() USING utf8mb4))) IS NOT TRUE THEN
 		SIGNAL SQLSTATE 'AS010' SET MESSAGE_TEXT = 'this is not the database of the service: give the application and "assent agent mysql" the same database';

@@ -3,6 +3,7 @@ package mysql
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/assent-tx/assent/internal/agent"
@@ -24,15 +25,27 @@ func (d *database) allowJointCommits(ctx context.Context) error {
 	if xa == nil {
 		return nil
 	}
-	switch err := xa.Allow(ctx); {
-	case errors.Is(err, agentlink.ErrCannotRecover):
-		d.jointXA.Store(false)
-	case err != nil:
+	err := xa.Allow(ctx)
+	if err != nil && !errors.Is(err, agentlink.ErrCannotRecover) {
 		return err
-	default:
-		d.jointXA.Store(true)
+	}
+	if allowed := err == nil; d.jointXA.Swap(allowed) != allowed {
+		d.jointXAChanged.Store(true)
 	}
 	return d.installJointProcedures(ctx, sdksql.MySQLJointXA)
+}
+
+// registerJointXA registers again after XA_RECOVER_ADMIN was granted or revoked, because the probes of applications follow the
+// registration. If it fails, the next call retries.
+func (d *database) registerJointXA(ctx context.Context) error {
+	if !d.jointXAChanged.Swap(false) {
+		return nil
+	}
+	if err := d.syncRegistration(ctx); err != nil {
+		d.jointXAChanged.Store(true)
+		return fmt.Errorf("register after a change of XA_RECOVER_ADMIN: %w", err)
+	}
+	return nil
 }
 
 func (d *database) installJointProcedures(ctx context.Context, script string) error {
