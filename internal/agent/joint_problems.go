@@ -28,6 +28,9 @@ func (a *Agent) reportedJoint() (reported []joint.Stuck) {
 
 // addJointProblems implements Environment.AddJointProblems.
 func (a *Agent) addJointProblems(l *problem.Listed) {
+	if failure := a.jointBranches.lastingFailure(); failure != "" {
+		l.JointUnlisted = map[string]string{a.settings.Service: failure}
+	}
 	for _, b := range a.reportedJoint() {
 		causes := &l.JointDeciderSilent
 		switch b.Cause {
@@ -51,6 +54,7 @@ func (a *Agent) addJointProblems(l *problem.Listed) {
 // announceJointProblems has the coordinator read the listing whenever those problems change. Its own sweeps are minutes apart.
 func (a *Agent) announceJointProblems(ctx context.Context) {
 	var announced map[joint.Name]joint.Cause
+	var announcedFailing bool
 	for {
 		select {
 		case <-ctx.Done():
@@ -61,8 +65,8 @@ func (a *Agent) announceJointProblems(ctx context.Context) {
 		for _, b := range a.reportedJoint() {
 			current[b.Name] = b.Cause
 		}
-		if !maps.Equal(current, announced) {
-			announced = current
+		if failing := a.jointBranches.lastingFailure() != ""; failing != announcedFailing || !maps.Equal(current, announced) {
+			announced, announcedFailing = current, failing
 			a.requestSweep(ctx)
 		}
 	}

@@ -45,6 +45,30 @@ type jointBranches struct {
 	busy   map[decider]bool           // the deciders whose round is running
 
 	listedAt time.Time
+
+	failedListings int   // in a row
+	listingErr     error // of the latest listing
+}
+
+// recordListing stores the error of a listing, or nil.
+func (j *jointBranches) recordListing(err error) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.listingErr = err
+	j.failedListings++
+	if err == nil {
+		j.failedListings = 0
+	}
+}
+
+// lastingFailure returns the latest error if the listings have failed for stuckIntervals, and otherwise "".
+func (j *jointBranches) lastingFailure() string {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.failedListings < stuckIntervals {
+		return ""
+	}
+	return j.listingErr.Error()
 }
 
 // update stores a listing. It returns the branches for a round of each decider that has none running, and notes those
@@ -152,6 +176,7 @@ func (r *jointRecovery) startRounds(ctx context.Context, rounds *sync.WaitGroup)
 	queryCtx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()
 	branches, err := r.db.JointBranches(queryCtx)
+	r.jointBranches.recordListing(err)
 	if err != nil {
 		return err
 	}

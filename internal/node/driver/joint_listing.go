@@ -3,12 +3,14 @@ package driver
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/node/lostcommits"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/joint"
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
@@ -46,10 +48,11 @@ func (d *Driver) ListJointBranches(ctx context.Context, digest string) (wire.Joi
 	return listing, nil
 }
 
-// listsJointBranches reports whether an instance of a service may have prepared branches of joint commits to list.
+// listsJointBranches reports whether an instance of a service may have prepared branches of joint commits to list. The flag
+// JointXA cannot tell, because branches stay prepared after an agent has lost that flag.
 func listsJointBranches(service *txn.Service) bool {
-	return checkAction(service) == localcommit.PostgreSQLCheck ||
-		slices.ContainsFunc(service.EachInstance(), func(instance *txn.Service) bool { return instance.JointXA })
+	check := checkAction(service)
+	return check == localcommit.PostgreSQLCheck || check == localcommit.MySQLCheck
 }
 
 // refuseIfJointBranchNeeds rejects the removal of a service that holds or decides a prepared branch of a joint commit,
@@ -74,7 +77,12 @@ func (d *Driver) refuseIfJointBranchNeeds(ctx context.Context, name string) erro
 			continue
 		}
 		searches.Go(func() error {
-			branches, _ := d.verifier.ListJointBranches(ctx, e.service)
+			branches, err := d.verifier.ListJointBranches(ctx, e.service)
+			if errors.Is(err, lostcommits.ErrJointDenied) {
+				return reason.New(reason.StillNeeded,
+					"grant the privilege again; if no application makes joint commits in that database, run this there instead: "+joint.DisallowXA,
+					"service %q may be needed to end joint commits at %q, which cannot be listed: %v", name, holder, err)
+			}
 			at := slices.IndexFunc(branches, needsIt)
 			if at < 0 {
 				return nil

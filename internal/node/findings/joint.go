@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/assent-tx/assent/internal/protocol/joint"
 	"github.com/assent-tx/assent/internal/protocol/problem"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
@@ -49,7 +50,25 @@ var deciderLost = Remedy{
 	Advice: "Compare the transaction's other databases, and run this with the files of this service's agent, or use --commit.",
 }
 
-// jointBranchesStuck has one finding for each service whose agent reports branches that have been prepared for a minute.
+// jointUnlisted is the finding for a service whose agent cannot tell whether branches are prepared.
+func jointUnlisted(p *problem.Problem) Finding {
+	return Finding{
+		Kind: JointBranchStuck, Severity: Critical, Subject: p.Service, LastError: p.Error,
+		Cause:    "The agent of " + p.Service + " cannot list the branches of joint commits",
+		Affected: []Affected{{Text: "A branch that an application leaves prepared keeps its row locks, because the agent cannot end it."}},
+		Outlook:  "The agent ends such branches within seconds once it can list them.",
+		Remedies: []Remedy{
+			{Case: "The agent cannot list the branches", Advice: "Fix the error. On MySQL, the agent needs XA_RECOVER_ADMIN."},
+			{
+				Case:   "XA_RECOVER_ADMIN was revoked on purpose",
+				Advice: "If no application makes joint commits in this database, run this there: " + joint.DisallowXA + ".",
+			},
+		},
+	}
+}
+
+// jointBranchesStuck has one finding for each service whose agent reports branches that have been prepared for a minute, or has
+// failed to list them for that long.
 func (s *Snapshot) jointBranchesStuck() (all []Finding) {
 	byService, counts := map[string]*Finding{}, map[string]int{}
 	for _, cause := range jointCauses {
@@ -64,7 +83,7 @@ func (s *Snapshot) jointBranchesStuck() (all []Finding) {
 				byService[p.Service] = f
 			}
 			counts[p.Service] += p.Count
-			text := cause.text + " for " + strings.Join(p.Names, ", ")
+			text := cause.text + " for " + s.nameDeciders(strings.Join(p.Names, ", "))
 			if more := p.Count - len(p.Names); more > 0 {
 				text += fmt.Sprintf(" and %d more", more)
 			}
@@ -76,6 +95,10 @@ func (s *Snapshot) jointBranchesStuck() (all []Finding) {
 			}
 		}
 	}
+	for _, p := range s.problems(problem.JointUnlisted) {
+		delete(byService, p.Service) // those branches are from an outdated listing
+		all = append(all, jointUnlisted(&p))
+	}
 	for _, service := range slices.Sorted(maps.Keys(byService)) {
 		f, n := byService[service], counts[service]
 		f.Cause = fmt.Sprintf("%s holds %d %s that its agent cannot end", service, n,
@@ -83,6 +106,16 @@ func (s *Snapshot) jointBranchesStuck() (all []Finding) {
 		all = append(all, *f)
 	}
 	return all
+}
+
+// nameDeciders replaces the digests of registered services in a text with their names. An XID has only the digest of its decider.
+func (s *Snapshot) nameDeciders(text string) string {
+	for i := range s.Services {
+		service := &s.Services[i]
+		digest := joint.Database{Cluster: s.Cluster.ID, Service: service.Name, Identity: service.Identity}.Digest()
+		text = strings.ReplaceAll(text, joint.Name{DeciderDigest: digest}.DecidedBy(), service.Name)
+	}
+	return text
 }
 
 // jointUnverified is only a notice, because a restart looks the same as a failover that has lost commits.

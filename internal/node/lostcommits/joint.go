@@ -23,6 +23,9 @@ var (
 	errUnknownXID      = errors.New("its agent lists an XID that this node cannot read")
 )
 
+// ErrJointDenied means that a database responds, and may have branches that its agent can neither list nor end.
+var ErrJointDenied = errors.New("its agent has lost the privilege XA_RECOVER_ADMIN")
+
 // ListJointBranches returns the prepared branches of joint commits in a service's database, as joint.ListFunc describes. Any
 // node may call it.
 func (v *Verifier) ListJointBranches(ctx context.Context, service *txn.Service) (names []joint.Name, err error) {
@@ -37,6 +40,9 @@ func (v *Verifier) ListJointBranches(ctx context.Context, service *txn.Service) 
 	}
 	at := slices.IndexFunc(reports, func(r evidence.Report) bool { return r.JointBranches != nil || r.JointXIDs != nil })
 	if at < 0 {
+		if slices.ContainsFunc(reports, func(r evidence.Report) bool { return r.JointDenied }) {
+			return nil, ErrJointDenied
+		}
 		return nil, errCannotListJoint
 	}
 	for _, gid := range reports[at].JointBranches {

@@ -59,6 +59,8 @@ type Report struct {
 	// JointXIDs replaces JointBranches on MySQL. It is a field of its own, because nodes of 0.16.0 drop the names that they
 	// cannot parse. They would take a list of XIDs for an empty list.
 	JointXIDs []string `json:"joint_xids,omitzero"`
+	// JointDenied replaces JointXIDs if the database may have such branches, and the agent has lost the privilege to list them.
+	JointDenied bool `json:"joint_denied,omitempty"`
 	// JointMark is the id of the newest joint commit or probe before JointMarkBefore that the service has decided, if any remains.
 	JointMark string `json:"joint_mark,omitempty"`
 	// UsesJointCommits means that the instance has seen a joint commit or a probe.

@@ -17,5 +17,9 @@ type ListFunc = func(ctx context.Context, digest string) ([]txnid.ID, error)
 // ErrUnregistered is the error of a ListFunc if no registered service has the digest.
 var ErrUnregistered = errors.New("no registered service has that database")
 
+// DisallowXA is the statement with which an operator declares that a MySQL database prepares no branches. The guard then rejects
+// every branch, so an agent without XA_RECOVER_ADMIN has nothing to list. An agent with that privilege inserts the row again.
+const DisallowXA = "DELETE FROM assent_watermark WHERE shards = -12"
+
 // ValidDigest reports whether s can be the Digest of a Database.
 func ValidDigest(s string) bool { return isHex(s, digestDigits) }

@@ -29,6 +29,9 @@ const (
 	JointUnfinished     Kind = "joint_unfinished"      // the database refuses to end the branch
 )
 
+// JointUnlisted is in the listing too, and names the service. Its agent keeps failing to list joint branches, and so ends none.
+const JointUnlisted Kind = "joint_unlisted"
+
 // The kinds that the probes of an agent's instances reveal.
 const (
 	UnusableFile        Kind = "unusable_file"        // these instances cannot load their operations file
@@ -51,6 +54,7 @@ type Listed struct {
 	JointDeciderMissing map[string]string `json:"joint_decider_missing,omitempty"`
 	JointOtherCluster   map[string]string `json:"joint_other_cluster,omitempty"`
 	JointUnfinished     map[string]string `json:"joint_unfinished,omitempty"`
+	JointUnlisted       map[string]string `json:"joint_unlisted,omitempty"`
 }
 
 // Each calls visit for each kind, even if it has no causes.
@@ -66,6 +70,7 @@ func (l *Listed) Each(visit func(kind Kind, causes map[string]string)) {
 	visit(JointDeciderMissing, l.JointDeciderMissing)
 	visit(JointOtherCluster, l.JointOtherCluster)
 	visit(JointUnfinished, l.JointUnfinished)
+	visit(JointUnlisted, l.JointUnlisted)
 }
 
 // Lister is a participant's resource that reports problems in its listing.

@@ -114,7 +114,7 @@ func (b *Backend) JointXA() agentlink.JointXA {
 	return nil
 }
 
-// ListJoint sets JointBranches or JointXIDs in a report. It sets neither if the database cannot have such branches.
+// ListJoint sets JointBranches, JointXIDs or JointDenied in a report. It sets none if the database cannot have such branches.
 func (b *Backend) ListJoint(ctx context.Context, report *evidence.Report) error {
 	if lister, can := b.Driver.(jointLister); can {
 		names, err := lister.ListJoint(ctx, joint.MaxListed+1)
@@ -124,6 +124,14 @@ func (b *Backend) ListJoint(ctx context.Context, report *evidence.Report) error 
 		report.JointBranches = append([]string{}, names...)
 	} else if xa := b.JointXA(); xa != nil {
 		xids, err := xa.Confirmed(ctx)
+		if errors.Is(err, agentlink.ErrCannotRecover) {
+			// Prepared succeeds if the database allows no branches. That result is not confirmed, so the report gets no list.
+			_, err = xa.Prepared(ctx)
+			if report.JointDenied = errors.Is(err, agentlink.ErrCannotRecover); report.JointDenied {
+				return nil
+			}
+			return err
+		}
 		if err != nil {
 			return err
 		}

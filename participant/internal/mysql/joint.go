@@ -52,8 +52,8 @@ func (j jointXA) readRow(ctx context.Context) (value string, err error) {
 	return value, nil
 }
 
-// Prepared succeeds without XA_RECOVER_ADMIN only if no agent has ever allowed branches in this database. The guard has then
-// rejected them all.
+// Prepared succeeds without XA_RECOVER_ADMIN only if no agent has ever allowed branches in this database, or after
+// joint.DisallowXA. The guard then rejects them all.
 func (j jointXA) Prepared(ctx context.Context) ([]joint.XID, error) {
 	xids, err := j.recover(ctx)
 	if errors.Is(err, agentlink.ErrCannotRecover) {

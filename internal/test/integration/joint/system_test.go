@@ -87,6 +87,7 @@ type system struct {
 	recovering atomic.Bool
 
 	marksInterval time.Duration // of the agents that start later; 0 is the default
+	sweepInterval time.Duration // likewise
 }
 
 // database is a database with an agent, which a pod has probed.
@@ -170,7 +171,7 @@ func (s *system) join(t *testing.T, d *database, service string, db *sql.DB, ope
 
 func (s *system) startAgent(t *testing.T, d *database, service string, opener agent.Opener) {
 	settings := &agent.Settings{Service: service, Listen: "127.0.0.1:0", Coordinator: s.URL, Database: opener, JointInterval: 20 * time.Millisecond}
-	settings.JointMarksInterval = s.marksInterval
+	settings.JointMarksInterval, settings.SweepInterval = s.marksInterval, s.sweepInterval
 	ctx, cancel := context.WithCancel(t.Context())
 	server := testkit.Value(agent.Start(ctx, settings, &agent.Process{
 		Registry: prometheus.NewRegistry(), Logger: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})),

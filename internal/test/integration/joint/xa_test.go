@@ -8,6 +8,7 @@ import (
 	"database/sql"
 	"fmt"
 	"io"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -20,6 +21,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/assent-tx/assent/internal/agent/mysql"
+	"github.com/assent-tx/assent/internal/node/lostcommits"
 	"github.com/assent-tx/assent/internal/protocol/cleanup"
 	"github.com/assent-tx/assent/internal/protocol/joint"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
@@ -80,7 +82,7 @@ func TestMySQLPrepares(t *testing.T) {
 		t.Run("a mark outlives its branches", func(t *testing.T) { s.marksOutliveBranches(t, a, x.database, y.database) })
 		t.Run("a slow mark is kept", func(t *testing.T) { s.slowMark(t, a, x.database) })
 		t.Run("a listing covers all clusters, and one database", func(t *testing.T) { s.listsAllClusters(t, y.database, x.database) })
-		t.Run("a revoked privilege keeps the marks", func(t *testing.T) { s.revokedPrivilege(t, a, x.database) })
+		t.Run("a revoked privilege keeps the marks", func(t *testing.T) { s.revokedPrivilege(t, a, y.database) })
 	})
 	s.marksInterval = 0
 	a, pg := s.decidingMySQL(t, "a", server), s.postgreSQL(t, "pg")
@@ -101,6 +103,8 @@ func TestMySQLPrepares(t *testing.T) {
 	t.Run("a backup delays a branch", func(t *testing.T) { s.duringBackup(t, maria, x.database) })
 	t.Run("a read-only server ends no branch", func(t *testing.T) { s.onReadOnlyServer(t, maria, x.database) })
 	t.Run("an agent without the privilege", func(t *testing.T) { s.neverPrivileged(t, server) })
+	t.Run("the privilege changes under an agent", func(t *testing.T) { s.changingPrivilege(t, server) })
+	t.Run("a revoked privilege is registered although sweeps fail", func(t *testing.T) { s.revokedBesideFailingSweeps(t, server) })
 	t.Run("a crash of the server splits nothing", func(t *testing.T) { s.serverCrash(t, maria, x) })
 }
 
@@ -187,7 +191,7 @@ func TestMySQLFailoverSplitsNoJointCommit(t *testing.T) {
 func (s *system) revokedPrivilege(t *testing.T, decider, b *database) {
 	e := abandoned(t, true, decider, b)
 	b.exec(t, "REVOKE XA_RECOVER_ADMIN ON *.* FROM "+b.Service)
-	testkit.Await(t, "the clean-up reports the privilege", func() bool {
+	s.recoverUntil(t, "the clean-up reports the privilege", func() bool {
 		return strings.Contains(cleanup.Of(decider.agent.Resource()).Error, "XA_RECOVER_ADMIN")
 	})
 	s.recoverUntil(t, "the listing for recovery reports it too", func() bool {
@@ -200,13 +204,75 @@ func (s *system) revokedPrivilege(t *testing.T, decider, b *database) {
 	e.awaitCleanUp(t)
 }
 
-// An agent that only decides, or only serves reservations, needs no XA_RECOVER_ADMIN.
-func (s *system) neverPrivileged(t *testing.T, server *mysqltest.Server) {
+func (s *system) changingPrivilege(t *testing.T, server *mysqltest.Server) {
+	testkit.NoError(t, server.SQL(t.Context(), "", "CREATE DATABASE late", "CREATE USER late", "GRANT ALL ON late.* TO late"))
+	a, b, db := s.decidingMySQL(t, "removable", server), &database{mySQL: true}, server.Open(t, "late")
+	s.sweepInterval = 50 * time.Millisecond
+	defer func() { s.sweepInterval = 0 }()
+	s.join(t, b, "late", db, &mysql.Settings{DSN: "late@tcp(" + server.Address + ")/late", Operations: noOperations(t)})
+	s.recovering.Store(true) // the removal lists the other databases too
+	defer s.recovering.Store(false)
+	remove := func() (int, string) {
+		status, body := testkit.Send(t.Context(), t, http.MethodDelete, s.URL+"/v1/services/"+a.Service, "")
+		return status, string(body)
+	}
+
+	b.exec(t, "GRANT XA_RECOVER_ADMIN ON *.* TO late")
+	s.awaitJointXA(t, b, true)
+	s.pod.JoinXA(t, b.Service, db)
+
+	b.exec(t, "REVOKE XA_RECOVER_ADMIN ON *.* FROM late")
+	s.awaitJointXA(t, b, false)
+	s.awaitFinding(t, b, "joint_branch_stuck", "cannot list the branches", "GRANT XA_RECOVER_ADMIN", joint.DisallowXA)
+	if status, body := remove(); !strings.Contains(body, "STILL_NEEDED") || !strings.Contains(body, joint.DisallowXA) {
+		t.Fatalf("the removal of a possible decider: %d %s", status, body)
+	}
+
+	b.exec(t, joint.DisallowXA)
+	_, _, err := s.pod.ProbeXA(t.Context(), b.Service, db)
+	wantState(t, err, "AS005", "XA_RECOVER_ADMIN")
+	testkit.Await(t, "the finding is gone", func() bool { return s.findings(t, b.Service)["joint_branch_stuck"] == "" })
+	if status, body := remove(); status != http.StatusOK {
+		t.Errorf("the removal beside a database that allows no branches: %d %s", status, body)
+	}
+}
+
+// An agent with statements needs the privilege for its sweeps too.
+func (s *system) revokedBesideFailingSweeps(t *testing.T, server *mysqltest.Server) {
+	s.sweepInterval = 50 * time.Millisecond
+	defer func() { s.sweepInterval = 0 }()
+	testkit.NoError(t, server.SQL(t.Context(), "", "CREATE DATABASE statements", "CREATE USER statements",
+		"GRANT ALL ON statements.* TO statements", "GRANT XA_RECOVER_ADMIN ON *.* TO statements"))
+	d := &database{mySQL: true}
+	s.join(t, d, "statements", server.Open(t, "statements"),
+		&mysql.Settings{DSN: "statements@tcp(" + server.Address + ")/statements", AllowSQL: true})
+	s.awaitJointXA(t, d, true)
+	d.exec(t, "REVOKE XA_RECOVER_ADMIN ON *.* FROM statements")
+	s.awaitJointXA(t, d, false)
+	if l := s.list(t, d); !strings.Contains(l.Error, lostcommits.ErrJointDenied.Error()) {
+		t.Errorf("the listing would not stop a removal: %+v", l)
+	}
+}
+
+func (s *system) awaitJointXA(t *testing.T, d *database, want bool) {
+	t.Helper()
+	testkit.Await(t, fmt.Sprint("the registration has joint_xa = ", want), func() bool {
+		return strings.Contains(testkit.Get(t, s.URL+"/v1/services/"+d.Service), `"joint_xa":true`) == want
+	})
+}
+
+// noOperations returns an operations file with which an agent starts without XA_RECOVER_ADMIN.
+func noOperations(t *testing.T) string {
 	operations := filepath.Join(t.TempDir(), "operations.yaml")
 	testkit.NoError(t, os.WriteFile(operations, []byte("operations: {}"), 0o600))
+	return operations
+}
+
+// An agent that only decides, or only serves reservations, needs no XA_RECOVER_ADMIN.
+func (s *system) neverPrivileged(t *testing.T, server *mysqltest.Server) {
 	testkit.NoError(t, server.SQL(t.Context(), "", "CREATE DATABASE plain", "CREATE USER plain", "GRANT ALL ON plain.* TO plain"))
 	d, db := &database{mySQL: true}, server.Open(t, "plain")
-	s.join(t, d, "plain", db, &mysql.Settings{DSN: "plain@tcp(" + server.Address + ")/plain", Operations: operations})
+	s.join(t, d, "plain", db, &mysql.Settings{DSN: "plain@tcp(" + server.Address + ")/plain", Operations: noOperations(t)})
 	_, _, err := s.pod.ProbeXA(t.Context(), "plain", db)
 	wantState(t, err, "AS005", "XA_RECOVER_ADMIN")
 	if branches, err := d.agent.JointBranches(t.Context()); err != nil || len(branches) > 0 {
@@ -313,6 +379,12 @@ func (s *system) stuckXABranches(t *testing.T, decider, b *database) {
 	defer s.recovering.Store(false)
 	s.awaitFinding(t, b, "joint_branch_stuck", "holds 2 branches", "Another cluster is named for "+foreign.ID,
 		"removed or replaced for "+replaced.ID+" (decided by digest "+replaced.Decider.Digest()+")")
+	runbook := string(testkit.Value(os.ReadFile("../../../../docs/reference/runbook.md"))(t))
+	query := strings.Replace(regexp.MustCompile(`SELECT LEFT\(SHA2.*`).FindString(runbook), "SERVICE", decider.Service, 1)
+	var digest string
+	if err := decider.DB.QueryRowContext(t.Context(), query).Scan(&digest); err != nil || digest != decider.Digest() {
+		t.Errorf("the runbook's query returns %q, %v, want %s", digest, err, decider.Digest())
+	}
 	for _, e := range []*entry{foreign, replaced} {
 		testkit.NoError(t, e.Finish(t.Context(), b.Database, false)) // which fails if the agent has ended the branch
 	}
@@ -331,7 +403,9 @@ func (s *system) attachedBranch(t *testing.T, decider, b *database) {
 		}
 	}
 	run("SET xa_detach_on_prepare = OFF", "XA START "+xid, "INSERT INTO entry VALUES ('"+e.key+"')", "XA END "+xid, "XA PREPARE "+xid)
-	s.recoverUntil(t, "the branch is reported", func() bool { return b.causeOf(e.ID) == joint.Unfinished })
+	s.recoverUntil(t, "the finding names the deciding service", func() bool {
+		return strings.Contains(s.findings(t, b.Service)["joint_branch_stuck"], "refuses the decision for "+e.ID+" (decided by "+decider.Service+")")
+	})
 	run("XA ROLLBACK "+xid, "SET xa_detach_on_prepare = ON")
 }
 
