@@ -14,6 +14,7 @@ final class JointDatabase {
   final DataSource source;
   final Supplier<Assent> assent;
   final JointProbe probe;
+  final DeciderReserve reserve;
   final Routines routines = new Routines();
   private final JointDatabases all;
   /** Null until the first connection. */
@@ -28,6 +29,7 @@ final class JointDatabase {
     this.all = all;
     this.assent = assent;
     this.probe = new JointProbe(this, assent);
+    this.reserve = new DeciderReserve(this);
   }
 
   /** Returns the kind of the server, unless it cannot take part. The first call connects, and holds no connection afterwards. */
@@ -91,6 +93,13 @@ final class JointDatabase {
 
   boolean usesXa() {
     return is(Kind.MYSQL) && mayPrepare();
+  }
+
+  /** With two databases, every joint commit has used the decider, which then needs no reserve. */
+  void startDecidersReserve() {
+    if (usesXa() && all.inOrderOfDeciding().size() > 2) {
+      decider().reserve.start();
+    }
   }
 
   /**

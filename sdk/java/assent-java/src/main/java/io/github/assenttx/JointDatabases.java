@@ -86,6 +86,9 @@ final class JointDatabases {
   }
 
   void close() {
-    configured.forEach(database -> database.probe.close());
+    for (JointDatabase database : configured) {
+      database.probe.close();
+      database.reserve.close();
+    }
   }
 }

@@ -1,5 +1,6 @@
 package io.github.assenttx;
 
+import java.sql.Connection;
 import java.sql.PreparedStatement;
 import java.sql.SQLException;
 import org.jspecify.annotations.Nullable;
@@ -17,9 +18,31 @@ final class MySqlJointBranch extends JointBranch implements JointBranch.Deciding
   /** Whether the server may have rolled back the transaction, and begun another. */
   private boolean suspect;
   private boolean committed;
+  /** Whether the application has had the connection, whose settings only the pool can reset. */
+  private volatile boolean exposed;
 
   MySqlJointBranch(JointDatabase database, JdbcTransaction local) {
     super(database, local);
+  }
+
+  /** Begins the branch of a decider that the application has not used. */
+  static JointBranch beginUnused(JointDatabase database, JointIsolation requested, Deadline deadline) throws SQLException {
+    Connection connection = database.reserve.take(deadline);
+    JdbcTransaction local;
+    try {
+      local = new JdbcTransaction(connection, connection.getAutoCommit());
+      connection.setAutoCommit(false);
+    } catch (Throwable e) {
+      database.reserve.forget(connection);
+      connection.close();
+      throw e;
+    }
+    return new MySqlJointBranch(database, local).open(requested);
+  }
+
+  @Override
+  void noteExposed() {
+    exposed = true;
   }
 
   @Override
@@ -81,10 +104,31 @@ final class MySqlJointBranch extends JointBranch implements JointBranch.Deciding
 
   @Override
   void close(LocalTransaction.End how) throws SQLException {
+    if (!exposed && database.reserve.isCurrent(connection) && resetsForReuse(how)) {
+      database.reserve.giveBack(connection);
+      return;
+    }
+    database.reserve.forget(connection);
     if (committed) {
       local.close();
     } else {
       super.close(how);
+    }
+  }
+
+  /** Returns true only if the transaction has certainly ended. Otherwise the next decision could commit this one's mark. */
+  private boolean resetsForReuse(LocalTransaction.End how) {
+    try {
+      if (!committed) {
+        if (how == LocalTransaction.End.COMMIT) {
+          return false;
+        }
+        Sql.rollBack(connection);
+      }
+      connection.setAutoCommit(local.autoCommit());
+      return true;
+    } catch (Throwable _) { // the ordinary end follows, and reports the failure
+      return false;
     }
   }
 }

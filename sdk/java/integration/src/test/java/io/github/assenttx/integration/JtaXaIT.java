@@ -10,6 +10,7 @@ import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import com.mysql.cj.jdbc.JdbcConnection;
 import com.sun.net.httpserver.HttpServer;
 import com.zaxxer.hikari.HikariDataSource;
 import io.github.assenttx.Assent;
@@ -263,6 +264,122 @@ class JtaXaIT {
     commit(() -> insert(STOCK, other));
     assertEquals(List.of(STOCK, other), stored());
     assertEquals(List.of("CALL"), steps(ORDERS));
+  }
+
+  /** Holds every connection that the pool of orders can spare, as transactions do that wait for stock. Then runs the work. */
+  private void withoutSpareDeciders(Work work) throws Exception {
+    HikariDataSource pool = pools.get(ORDERS).pool;
+    Await.equal(true, () -> pool.getHikariPoolMXBean().getActiveConnections() == 1 && takesTheReserve());
+    try (Connection _ = pool.getConnection(); Connection _ = pool.getConnection(); Connection _ = pool.getConnection()) {
+      work.run();
+    }
+  }
+
+  /** Only the reserve serves a decision without a request to the pool. */
+  private boolean takesTheReserve() throws Exception {
+    FaultyPool orders = pools.get(ORDERS);
+    orders.setTargetDataSource(new DelegatingDataSource(orders.pool) {
+      @Override
+      public Connection getConnection() throws SQLException {
+        throw new SQLException("the pool is empty");
+      }
+    });
+    try {
+      commit(this::readStockAndLedger);
+      return true;
+    } catch (RollbackException _) {
+      return false;
+    } finally {
+      orders.setTargetDataSource(orders.pool);
+    }
+  }
+
+  private void readStockAndLedger() throws SQLException {
+    query(STOCK, "SELECT 1");
+    query(LEDGER, "SELECT 1");
+  }
+
+  /** Returns the session in which orders decides a transaction that has not used it. */
+  private String decidingSession() throws Exception {
+    List<String> session = new ArrayList<>();
+    pools.get(ORDERS).before(DECIDE, connection -> session.add(String.valueOf(connection.unwrap(JdbcConnection.class).getId())));
+    commit(this::readStockAndLedger);
+    return session.getFirst();
+  }
+
+  @ParameterizedTest
+  @ValueSource(strings = {LEDGER, POSTGRES})
+  void unusedDeciderNeedsNoConnectionOfItsPool(String other) throws Exception {
+    withoutSpareDeciders(() -> {
+      pools.get(STOCK).before("XA PREPARE", DISCONNECT);
+      rollsBack("the connection is lost", () -> insert(STOCK, other));
+      List<FutureTask<String>> commits = new ArrayList<>();
+      for (int i = 0; i < 8; i++) {
+        commits.add(new FutureTask<>(() -> {
+          commit(this::readStockAndLedger);
+          return "";
+        }));
+        Thread.ofPlatform().start(commits.getLast());
+      }
+      commit(() -> {
+        insert(STOCK, other);
+        jta.operations().add(Operation.action("shop", "mail", "mail " + id).afterCommit());
+      });
+      for (FutureTask<String> commit : commits) {
+        commit.get();
+      }
+    });
+    assertEquals(List.of(STOCK, other), stored());
+    Await.equal(true, () -> fixture.actions.contains("mail " + id));
+  }
+
+  @Test
+  void brokenReserveIsReplaced() throws Exception {
+    withoutSpareDeciders(() -> {
+      database(ORDERS).query("KILL " + decidingSession());
+      commit(this::readStockAndLedger);
+    });
+    withoutSpareDeciders(() -> {
+      pools.get(ORDERS).before(DECIDE, DISCONNECT);
+      rollsBack("the connection is lost", () -> insert(STOCK, LEDGER));
+    });
+    withoutSpareDeciders(() -> {
+      pools.get(ORDERS).after(DECIDE, DISCONNECT);
+      commit(() -> insert(STOCK, LEDGER));
+    });
+    assertEquals(List.of(STOCK, LEDGER), stored());
+  }
+
+  @Test
+  void reserveIsRenewed() throws Exception {
+    Await.equal(true, this::takesTheReserve);
+    List<Connection> lent = new ArrayList<>();
+    pools.get(ORDERS).before(DECIDE, lent::add);
+    commit(this::readStockAndLedger);
+    Await.equal(true, lent.getFirst()::isClosed);
+    Await.equal(true, this::takesTheReserve);
+  }
+
+  @Test
+  void poolOfOneKeepsNoReserveAndTheTimeoutEndsTheWait() throws Exception {
+    jta.close();
+    HikariDataSource pool = useOneSession(ORDERS, "");
+    use(ORDERS, STOCK, LEDGER);
+    try (Connection _ = pool.getConnection()) {
+      jta.setTransactionTimeout(1);
+      rollsBack("TRANSACTION_TIMEOUT", () -> insert(STOCK, LEDGER));
+      jta.setTransactionTimeout(0);
+    }
+    commit(() -> insert(ORDERS));
+    commit(() -> insert(STOCK, LEDGER));
+    assertEquals(List.of(ORDERS, STOCK, LEDGER), stored());
+  }
+
+  @Test
+  void twoDatabasesKeepNoReserve() throws Exception {
+    use(ORDERS, STOCK);
+    commit(() -> insert(STOCK, ORDERS));
+    Await.equal(0, pools.get(ORDERS).pool.getHikariPoolMXBean()::getActiveConnections);
   }
 
   @Test
@@ -535,7 +652,7 @@ class JtaXaIT {
     rollsBack("", () -> {
       insert(ORDERS);
       Connection driver = jta.dataSource(STOCK).getConnection()
-          .unwrap(com.mysql.cj.jdbc.JdbcConnection.class); // HikariCP would evict the connection at its first error
+          .unwrap(JdbcConnection.class); // HikariCP would evict the connection at its first error
       database(STOCK).query("KILL " + query(STOCK, "SELECT CONNECTION_ID()"));
       for (int attempt = 0; attempt < 3; attempt++) {
         try {
@@ -754,6 +871,7 @@ class JtaXaIT {
 
   @Test
   void poolKeepsItsAutocommitOff() throws Exception {
+    use(ORDERS, STOCK); // without a reserve, which would take the only session
     for (String service : List.of(ORDERS, STOCK)) {
       useOneSession(service, "").setAutoCommit(false);
     }
