@@ -11,7 +11,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-const finishCommand = "assent agent finish --dsn-file FILE"
+const finishCommand = "assent agent finish --kind KIND --dsn-file FILE"
 
 // jointCauses explains why an agent cannot end the branch of a joint commit.
 var jointCauses = []struct {
