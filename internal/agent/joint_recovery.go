@@ -3,6 +3,7 @@ package agent
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/protocol/joint"
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
+	"github.com/assent-tx/assent/internal/sdk/agentlink"
 	"github.com/assent-tx/assent/internal/text/logging"
 )
 
@@ -46,17 +48,17 @@ type jointBranches struct {
 
 	listedAt time.Time
 
-	failedListings int   // in a row
+	failedListings int   // in a row, for lack of a privilege
 	listingErr     error // of the latest listing
 }
 
-// recordListing stores the error of a listing, or nil.
+// recordListing stores the error of a listing, or nil. Only a missing privilege counts, because an outage has its own finding.
 func (j *jointBranches) recordListing(err error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.listingErr = err
 	j.failedListings++
-	if err == nil {
+	if !errors.Is(err, agentlink.ErrCannotRecover) {
 		j.failedListings = 0
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/protocol/joint"
+	"github.com/assent-tx/assent/internal/sdk/agentlink"
 	"github.com/assent-tx/assent/internal/test/support/testkit"
 )
 
@@ -136,6 +137,18 @@ func TestRecoveryOutlastsAnUnreadableBinding(t *testing.T) {
 		}
 		if !known && (len(db.branches) != 1 || len(stuck) != 1 || !strings.Contains(stuck[0].Detail, locked.Error())) {
 			t.Errorf("without a binding, the branch must stay and be reported: %+v", stuck)
+		}
+	}
+}
+
+func TestOnlyAMissingPrivilegeMakesListingsALastingFailure(t *testing.T) {
+	for err, reported := range map[error]bool{agentlink.ErrCannotRecover: true, errors.New("connection refused"): false} {
+		var j jointBranches
+		for range stuckIntervals {
+			j.recordListing(err)
+		}
+		if got := j.lastingFailure(); (got != "") != reported {
+			t.Errorf("after %q, the failure is %q", err, got)
 		}
 	}
 }
