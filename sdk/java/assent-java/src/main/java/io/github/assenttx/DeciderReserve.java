@@ -183,7 +183,11 @@ final class DeciderReserve {
     }
     forget(connection);
     try {
-      new JdbcTransaction(connection, false).discard();
+      if (connection.isClosed()) { // a pool that has reclaimed the connection may have lent its session to another thread
+        connection.close();
+      } else {
+        new JdbcTransaction(connection, false).discard();
+      }
     } catch (SQLException | RuntimeException e) {
       Assent.LOG.log(Level.DEBUG, () -> "the reserve connection of " + database.service + " was broken: " + e);
     }

@@ -9,13 +9,14 @@ import org.jspecify.annotations.Nullable;
  * pool, such as a mark. The rollback may come from a framework or from the pool itself, so Druid must learn of the transaction in advance.
  */
 final class Druid {
+  private static final String CONNECTION_NAME = "com.alibaba.druid.pool.DruidPooledConnection";
   private static final @Nullable Class<? extends Connection> CONNECTION = find();
 
   private Druid() {}
 
   private static @Nullable Class<? extends Connection> find() {
     try {
-      return Class.forName("com.alibaba.druid.pool.DruidPooledConnection").asSubclass(Connection.class);
+      return Class.forName(CONNECTION_NAME).asSubclass(Connection.class);
     } catch (ClassNotFoundException e) {
       return null;
     }
@@ -30,6 +31,9 @@ final class Druid {
   }
 
   private static @Nullable Connection unwrap(Connection connection) {
+    if (connection.getClass().getName().equals(CONNECTION_NAME)) { // a pool from JNDI may have another class loader
+      return connection;
+    }
     try {
       return CONNECTION != null && connection.isWrapperFor(CONNECTION) ? connection.unwrap(CONNECTION) : null;
     } catch (SQLException | UnsupportedOperationException e) { // the connection is closed, or hides its pool
