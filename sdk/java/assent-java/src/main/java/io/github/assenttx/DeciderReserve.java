@@ -76,7 +76,7 @@ final class DeciderReserve {
     Background.after(delay, () -> renew(nextRetryMillis));
   }
 
-  private void replace(@Nullable Connection fresh) {
+  void replace(@Nullable Connection fresh) {
     Connection old;
     synchronized (this) {
       old = idle;
