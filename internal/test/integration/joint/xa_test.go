@@ -214,7 +214,7 @@ func (s *system) changingPrivilege(t *testing.T, server *mysqltest.Server) {
 	defer s.recovering.Store(false)
 	remove := func() (int, string) {
 		status, body := testkit.Send(t.Context(), t, http.MethodDelete, s.URL+"/v1/services/"+a.Service, "")
-		return status, string(body)
+		return status, body
 	}
 
 	b.exec(t, "GRANT XA_RECOVER_ADMIN ON *.* TO late")
