@@ -33,7 +33,7 @@ func (x XID) Literal() string { return fmt.Sprintf("X'%x',X'%x',%d", x.gtrid(), 
 // GtridBytes is the length of the first half of every XID.
 const GtridBytes = clusterDigits + idDigits
 
-// ParseXID is the inverse of XID.String. Anybody can prepare a transaction, so it accepts only valid XIDs.
+// ParseXID is the inverse of XID.String. Any database client can prepare a transaction, so ParseXID validates its input.
 func ParseXID(data string) (XID, bool) {
 	if len(data) < GtridBytes {
 		return XID{}, false

@@ -9,7 +9,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/rm"
 )
 
-// A change of this test changes which orders commit at APIs that nobody has described. Describe the API instead.
+// Changing this table changes which orders commit at undescribed APIs. Describe the API instead.
 func TestTheTableOfErrorShapesIsFrozen(t *testing.T) {
 	names := []string{
 		"ok", "success", "error", "errors", "code", "status", "statusCode", "status_code", "errorMessage",
